@@ -1,6 +1,5 @@
-//! Confirmed revocations: which verifiers hold a lease through a node's streams, which members have
-//! left, and how long the timer runs. The production code makes the decisions; this file only wires
-//! it up.
+//! Simulates confirmed revocations by wiring up the production code that tracks verifier leases,
+//! former members, and staleness bounds.
 
 use crate::history::{EntryEffect, moment};
 use crate::mistakes::Mistake;
@@ -13,17 +12,16 @@ use curfew_model::domain::{LogIndex, NodeId};
 use curfew_platform::clock::{BootTime, ClockReading};
 use std::collections::BTreeSet;
 
-/// What a node knows about confirmations.
 pub(crate) struct Confirms {
     leases: Leases,
     widest: StalenessBounds,
     seats: MemberHistory,
-    /// The nodes that wait for a report that no verifier of this node can accept a session any
-    /// more: entry, node and process.
+    /// Requests to report when this node's verifiers reject a session, as (log index, requesting
+    /// node, process).
     asked: Vec<(LogIndex, usize, u32)>,
-    /// The last entry for which this node has asked its streams for acknowledgements.
+    /// The last index for which this node requested acknowledgments.
     confirming: LogIndex,
-    /// The revocations that this node must confirm.
+    /// The confirmations that this node coordinates.
     conducted: Vec<Conducted>,
 }
 
@@ -31,7 +29,7 @@ struct Conducted {
     index: LogIndex,
     until: BootTime,
     bound_ms: u64,
-    /// The members that must report. They are known when this node has applied the entry.
+    /// The members that must report, or `None` until this node applies the entry.
     members: Option<BTreeSet<NodeId>>,
     vouched: BTreeSet<NodeId>,
 }
@@ -54,7 +52,6 @@ impl Default for Confirms {
 }
 
 impl Confirms {
-    /// Whether any node waits for a report from this one.
     pub(crate) fn is_asked(&self) -> bool {
         !self.asked.is_empty()
     }
@@ -65,10 +62,9 @@ impl Confirms {
 }
 
 impl LeaseSimulation {
-    /// Sets what a process knows when it starts.
     pub(crate) fn start_confirms(&mut self, it: usize, ClockReading { boot, .. }: ClockReading) {
         let (shown, nodes) = (self.nodes[it].shown, self.members.len());
-        // The bounds from before the start are in the policy's row.
+        // The stored policy includes the bounds from before the restart.
         let row = self.history.policy_row(shown);
         let mut widest = StalenessBounds::new(row.max_staleness_ms(moment(self.now)));
         widest.note(row.policy.max_staleness_ms, boot);
@@ -106,7 +102,7 @@ impl LeaseSimulation {
         self.nodes[it].confirms.widest.note(bound_ms, boot);
     }
 
-    /// The largest bound on which a lease may still rely.
+    /// Returns the largest bound that an outstanding lease may have.
     fn lease_bound_ms(&self, it: usize, now: BootTime) -> u64 {
         match self.nature.mistake {
             Some(Mistake::ForgetsLoweredBound) => self.history.policy_ms(self.nodes[it].shown),
@@ -125,7 +121,7 @@ impl LeaseSimulation {
         );
     }
 
-    /// A node notices that the verifier of a stream is gone.
+    /// Handles a verifier's disconnection.
     pub(crate) fn stream_lost(&mut self, it: usize, stream: usize) {
         if std::mem::replace(&mut self.streams[stream].served, false) {
             let boot = self.node_reading(it).boot;
@@ -142,8 +138,8 @@ impl LeaseSimulation {
         }
     }
 
-    /// Tells the caller that the revocation is done, with the bound that the leader knows. The
-    /// leader must first have applied the entry and sent it to its streams.
+    /// Acknowledges a revocation with the leader's lease bound, once the leader has applied and
+    /// published the entry.
     pub(crate) fn reply(&mut self, it: usize, index: LogIndex, asked_by: usize, process: u32) {
         if self.nodes[it].reported < index {
             return self.plan_node(
@@ -182,8 +178,7 @@ impl LeaseSimulation {
         self.look_at_confirms(it);
     }
 
-    /// Plans another check for the time at which the node's own clock shows `at`. It may come a
-    /// little early or late, because the clock drifts.
+    /// Schedules a check for local time `at`. Clock drift may make it slightly early or late.
     fn plan_look(&mut self, it: usize, boot: BootTime, at: BootTime) {
         let after = at.us_since(boot) + 1;
         self.plan_node(after, it, NodeEvent::LookAtConfirms);
@@ -218,8 +213,7 @@ impl LeaseSimulation {
         self.nodes[it].confirms.conducted = conducted;
     }
 
-    /// Reports to the nodes that asked, as soon as no verifier of this node can accept the session
-    /// any more.
+    /// Responds to each report request once none of this node's verifiers can accept the session.
     fn look_for_others(&mut self, it: usize, boot: BootTime) {
         let bound_ms = self.lease_bound_ms(it, boot);
         let mut asked = std::mem::take(&mut self.nodes[it].confirms.asked);
@@ -272,8 +266,8 @@ impl LeaseSimulation {
         }
     }
 
-    /// Whether the revocation is confirmed: early, if all members have reported and no member has
-    /// left recently; otherwise when the timer has run out.
+    /// Returns `true` once the revocation is confirmed. That happens at the deadline, or earlier if
+    /// all members have reported and none left recently.
     fn conduct(&mut self, it: usize, one: &mut Conducted, boot: BootTime) -> bool {
         if one.members.is_none() && self.nodes[it].counted >= one.index {
             let members = self.nodes[it].confirms.seats.members().clone();

@@ -2,9 +2,8 @@
 //! start. Their disks are copied at arbitrary times, and some are then restored, each from an older
 //! or a newer copy.
 //!
-//! The production code, [`DiskMemory`], decides which nodes may work together. The log follows the
-//! rules of openraft, which compares only terms and indexes and assumes that everything up to its
-//! own committed entry matches.
+//! The production [`DiskTracker`] decides which nodes may connect. The log follows openraft's
+//! rules: only terms and indexes are compared, and committed entries are assumed to match.
 //!
 //! - No ready node lacks an entry that was acknowledged after the last disk restore.
 //! - If only a minority of the disks were restored, no acknowledged entry is lost. This requires
@@ -17,17 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SCHEDULES: u64 = 5_000;
 
-/// A planted mistake.
+/// A deliberately injected bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum DiskMistake {
-    /// The nodes do not look at each other's disks.
+    /// Nodes skip the disk check in the handshake.
     IgnoresDisks,
     /// A node does not compare its state with the leader's.
     ComparesNothing,
 }
 
-/// An entry. The name tells apart entries with the same term and index from before and after the
-/// disks were put back.
+/// A log entry. The ID distinguishes entries that reuse a term and index after a rollback.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct DiskEntry {
     term: u64,
@@ -107,7 +105,7 @@ impl DiskSimulation {
         }
     }
 
-    /// The handshake of two nodes: whether both accept the other.
+    /// Performs a handshake and returns whether both nodes accept it.
     fn connect(&mut self, one: usize, other: usize) -> bool {
         let facts = [self.disk_facts(one), self.disk_facts(other)];
         if [one, other]
@@ -177,8 +175,7 @@ impl DiskSimulation {
             .into_iter()
             .filter(|peer| end(&self.nodes[*peer].disk) <= end(&self.nodes[at].disk))
             .collect();
-        // A node votes only if it knows of no later state of the candidate's disk, and of no later
-        // state of its own disk.
+        // A node votes only if it knows of no rollback of either its own disk or the candidate's.
         if votes.len() < self.nodes.len() / 2
             || self.nodes[at]
                 .memory
@@ -197,14 +194,14 @@ impl DiskSimulation {
         self.write(false);
     }
 
-    /// A node records that it is up to date before it does anything for clients.
+    /// Records that a node is up to date, which must happen before it serves clients.
     fn serve(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.disk.starts.served = node.disk.starts.count;
         node.ready = true;
     }
 
-    /// The leader appends an entry, and a client may be told that it is committed.
+    /// Appends and replicates an entry, optionally acknowledging it to a client.
     fn write(&mut self, is_told: bool) {
         let Some(leader) = self.leader else { return };
         self.names += 1;
@@ -243,7 +240,7 @@ impl DiskSimulation {
         self.nodes[leader].disk.known = reported;
     }
 
-    /// Gives the follower's disk the leader's log, as openraft does it.
+    /// Copies the leader's log to the follower, using openraft's conflict rules.
     fn replicate(&mut self, leader: usize, follower: usize) {
         let (log, term) = (
             self.nodes[leader].disk.log.clone(),
@@ -260,8 +257,8 @@ impl DiskSimulation {
         disk.term = term;
     }
 
-    /// The follower applies what is committed, and compares its state with the leader's before it
-    /// becomes ready.
+    /// Applies committed entries on the follower, which becomes ready if its state matches the
+    /// leader's.
     fn follow(&mut self, leader: usize, follower: usize, reported: &BTreeMap<NodeId, KnownDisk>) {
         let (applied, state) = (
             self.nodes[leader].disk.committed,
@@ -294,7 +291,8 @@ impl DiskSimulation {
         }
     }
 
-    /// Stops the nodes whose disks are put back, or all of them. Returns how many disks went back.
+    /// Restores random disks from copies, stopping those nodes or the whole cluster. Returns the
+    /// number restored.
     fn put_back(&mut self) -> usize {
         let all = self.random.chance(70);
         let mut back = 0;
@@ -312,7 +310,7 @@ impl DiskSimulation {
         back
     }
 
-    /// Starts all nodes, and lets them find a leader.
+    /// Starts all nodes and lets them elect a leader.
     fn settle(&mut self) {
         for at in 0..self.nodes.len() {
             if self.nodes[at].memory.is_none() {
@@ -336,8 +334,8 @@ impl DiskSimulation {
     }
 }
 
-/// The result of one schedule: an error, and whether the cluster continued after a majority of the
-/// disks were put back.
+/// Runs one schedule. Returns any violation, and whether the cluster kept serving after a majority
+/// rollback.
 fn run(seed: u64, mistake: Option<DiskMistake>) -> (Option<String>, bool) {
     let mut world = DiskSimulation::new(seed, mistake);
     (0..40).for_each(|_| world.step());

@@ -5,16 +5,14 @@ use crate::machine::TrueTime;
 use curfew_model::domain::{LogIndex, NodeId, Policy, PolicyInForce, Timestamp};
 use std::collections::BTreeSet;
 
-/// One committed entry.
 pub(crate) struct CommittedEntry {
     pub(crate) committed: TrueTime,
     pub(crate) what: EntryEffect,
 }
 
-/// What an entry does.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum EntryEffect {
-    /// Ends the session whose id is the index of this entry.
+    /// Revokes the session whose ID is this entry's index.
     Revocation {
         acknowledged: Option<TrueTime>,
         confirmed: Option<TrueTime>,
@@ -26,7 +24,7 @@ pub(crate) enum EntryEffect {
     Removal(usize),
 }
 
-/// The committed log. The first entry has index 1, and every node has it from the beginning.
+/// The committed log. Every node starts with the first entry, at index 1.
 pub(crate) struct History(Vec<CommittedEntry>);
 
 impl History {
@@ -45,9 +43,8 @@ impl History {
         self.0[index as usize - 1].what
     }
 
-    /// Commits a revocation. Its bound is the largest `max_staleness` on which a node may still
-    /// rely. That is the current value, or an earlier one. An earlier value counts while a lease
-    /// under it may still be valid.
+    /// Commits a revocation. Its bound is the largest `max_staleness`, current or earlier, under
+    /// which a lease may still be valid.
     pub(crate) fn revoke(&mut self, now: TrueTime) -> LogIndex {
         let bound_us = self.bound_us(now);
         self.commit(
@@ -89,7 +86,7 @@ impl History {
         widest.max(present)
     }
 
-    /// The `max_staleness_ms` that a node knows when it has applied the log up to `applied`.
+    /// Returns the bound in effect at log index `applied`.
     pub(crate) fn policy_ms(&self, applied: LogIndex) -> u64 {
         let upto = self.0[..applied as usize].iter().rev();
         upto.filter_map(|it| {
@@ -109,16 +106,14 @@ impl History {
         }
     }
 
-    /// Notes that a node has confirmed the revocation: no node and no verifier accepts the session
-    /// any more.
+    /// Records a confirmation, after which no node or verifier may accept the session.
     pub(crate) fn confirm(&mut self, index: LogIndex, now: TrueTime) {
         if let EntryEffect::Revocation { confirmed, .. } = &mut self.0[index as usize - 1].what {
             *confirmed = Some(now);
         }
     }
 
-    /// The policy's row in the state of a node that has applied the log up to `applied`. Cluster
-    /// time is true time here.
+    /// Returns the stored policy at log index `applied`, treating true time as cluster time.
     pub(crate) fn policy_row(&self, applied: LogIndex) -> PolicyInForce {
         let policy = |ms| Policy {
             max_staleness_ms: ms,
@@ -138,7 +133,7 @@ impl History {
         )
     }
 
-    /// The members after the log was applied up to `applied`. At first there were `nodes` members.
+    /// Returns the members at log index `applied`.
     pub(crate) fn members(&self, applied: LogIndex, nodes: usize) -> BTreeSet<NodeId> {
         let mut members: BTreeSet<NodeId> = (0..nodes as NodeId).collect();
         for entry in &self.0[..applied as usize] {
@@ -149,8 +144,8 @@ impl History {
         members
     }
 
-    /// The reason why a request that began at `began` must not accept the session that this entry
-    /// has ended. `None` if it may accept it.
+    /// Describes the violation, if any, of accepting the session revoked at `index` in a request
+    /// started at `started_at`.
     pub(crate) fn forbids(&self, index: LogIndex, began: TrueTime) -> Option<String> {
         let EntryEffect::Revocation {
             acknowledged,
@@ -170,7 +165,7 @@ impl History {
         ))
     }
 
-    /// The revocations above `known`, newest first.
+    /// Returns the revocations after index `after`, newest first.
     pub(crate) fn revocations(&self, known: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
         (known + 1..=self.last())
             .rev()

@@ -4,18 +4,17 @@
 /// Microseconds of true time, which no simulated process can read.
 pub(crate) type TrueTime = u64;
 
-/// The wall clocks of all machines show about this time, milliseconds since the epoch.
+/// The base time for all wall clocks, in Unix milliseconds.
 pub(crate) const WALL_MS: u64 = 1_767_261_600_000;
 
-/// The clocks of one machine.
 pub(crate) struct MachineClocks {
-    /// The time since which the boot clock has run at its current rate.
+    /// When the boot clock last changed rate or resumed.
     since: TrueTime,
-    /// What the boot clock showed at that time, nanoseconds.
+    /// The boot clock's value at `since`.
     boot_ns: u64,
-    /// How much faster than true time the boot clock runs, parts per million.
+    /// Positive if the boot clock runs fast.
     ppm: i64,
-    /// How far the wall clock is ahead of [`WALL_MS`] plus the boot clock, microseconds.
+    /// The wall clock's offset from [`WALL_MS`] plus the boot clock.
     ahead_us: i64,
 }
 
@@ -43,18 +42,15 @@ impl MachineClocks {
         WALL_MS + ((self.boot_us(now) as i64 + self.ahead_us) / 1000) as u64
     }
 
-    /// Changes the rate of the boot clock from now on.
     pub(crate) fn set_rate(&mut self, now: TrueTime, ppm: i64) {
         (self.boot_ns, self.since, self.ppm) = (self.boot_ns(now), now.max(self.since), ppm);
     }
 
-    /// Steps the wall clock.
     pub(crate) fn step(&mut self, us: i64) {
         self.ahead_us += us;
     }
 
-    /// Pauses the machine until `until`. The boot clock does not count this time, but the wall
-    /// clock does.
+    /// Stops the boot clock until `until`, while the wall clock keeps running.
     pub(crate) fn pause(&mut self, now: TrueTime, until: TrueTime) {
         self.boot_ns = self.boot_ns(now);
         let from = now.max(self.since);

@@ -1,18 +1,17 @@
-//! A simulation that attacks the leases of nodes and verifiers. Clocks drift, and wall clocks step.
-//! Streams are delayed and cut. Processes and machines are paused between any two steps. Nodes are
-//! restarted and removed, the leader changes, and `max_staleness` is raised and lowered.
+//! A fault simulation for node and verifier leases. It injects clock drift and jumps, stream delays
+//! and disconnects, process and machine pauses, restarts, removals, elections, and changes to
+//! `max_staleness`.
 //!
 //! It checks two guarantees. No node and no verifier accepts a revoked session in a request that
 //! begins later than the bound allows (G3). After `confirm=everywhere` has returned, none accepts
 //! it in any later request (G4).
 //!
-//! The production code makes all decisions. For a node, this is [`curfew_consensus::raft::Lease`]
-//! and [`curfew_consensus::feed::HeartbeatFacts`], and for confirmed revocations
-//! [`curfew_consensus::feed::Leases`], [`curfew_consensus::feed::StalenessBounds`] and
-//! [`curfew_consensus::raft::MemberHistory`]. For a verifier, it is everything except the sockets:
-//! [`curfew_verifier::feed::Tracker`] and [`curfew_verifier::core::Core`]. Everything around this
-//! code is simulated, in true time and from a seed. Some tests plant a mistake in the wiring, to
-//! check that the simulation finds it.
+//! The production code makes all decisions. Nodes use [`curfew_consensus::raft::Lease`] and
+//! [`curfew_consensus::feed::FreshnessSample`], plus [`curfew_consensus::feed::Leases`],
+//! [`curfew_consensus::feed::StalenessBounds`], and [`curfew_consensus::raft::MemberHistory`] for
+//! confirmed revocations. Verifiers use [`curfew_verifier::feed::Tracker`] and
+//! [`curfew_verifier::core::Core`]. Everything else is simulated deterministically from a seed.
+//! Some tests inject a bug to check that the simulation detects it.
 //!
 //! `scripts/test cluster` runs 20,000 schedules.
 //! `CURFEW_LEASE_SCHEDULES=5000000` sets another number, `CURFEW_TEST_SEED=…` or
@@ -40,7 +39,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use world::{LeaseSimulation, Nature, RunCounts};
 
 const SCHEDULES: u64 = 20_000;
-/// The simulation must find a planted mistake within this many schedules.
+/// An injected bug must be detected within this many schedules.
 const FOUND_WITHIN: u64 = 5_000;
 const THREADS: u64 = 2;
 
@@ -51,12 +50,12 @@ fn number(variable: &str) -> Option<u64> {
     })
 }
 
-/// Returns `count` consecutive seeds for a safety check, and prints them. The searches for planted
-/// mistakes always start at 0, because another range might not contain a failing schedule.
+/// Returns and prints `count` consecutive seeds for a safety check. Searches for injected bugs
+/// always start at 0 instead, because another range might not contain a failing schedule.
 fn seeds(count: u64) -> Range<u64> {
     let first = number("CURFEW_LEASE_FROM")
         .or_else(|| number("CURFEW_TEST_SEED"))
-        // The mask leaves room to count upward.
+        // Clear the top bit so that the range cannot overflow.
         .map_or(0, |seed| seed & (u64::MAX >> 1));
     println!("{count} schedules, starting at CURFEW_TEST_SEED={first}");
     first..first + count
@@ -114,7 +113,7 @@ fn no_schedule_breaks_the_bound() {
         }
     });
     println!("{schedules} schedules: {sum:?}");
-    // Check that enough has happened. Otherwise the test would prove nothing.
+    // Guard against a vacuous pass.
     assert!(sum.revocations > 3 * schedules && sum.faults > 3 * schedules);
     assert!(
         sum.confirmed_early > schedules / 10 && sum.confirmed_late > schedules / 100,
@@ -153,8 +152,7 @@ fn without_faults_nodes_and_verifiers_stay_fresh() {
     }
 }
 
-/// Checks that the simulation finds a mistake in the wiring within the first schedules, and that
-/// the log of the failing schedule explains it.
+/// Asserts that the simulation detects `bug` and that the trace shows the violation.
 fn is_found(mistake: Mistake) {
     let nature = Nature {
         mistake: Some(mistake),

@@ -1,49 +1,43 @@
-//! Mistakes that a developer could make when connecting the components. The components are the
-//! production code; only their wiring is wrong.
+//! Bugs that can be injected into the wiring between the production components.
 
-/// A planted mistake. Without one, no schedule may break the bound. With one, some schedule must
-/// break it.
+/// Each bug must cause at least one schedule to violate the staleness bound.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mistake {
-    /// A verifier counts its lease from the arrival of a heartbeat.
+    /// A verifier starts its lease when a heartbeat arrives.
     VerifierCountsFromArrival,
-    /// A node counts its lease from the arrival of the read index.
+    /// A node starts its lease when the read index arrives.
     NodeCountsFromArrival,
-    /// A verifier looks up the revocations first, and checks its clock and its lease afterwards.
+    /// A verifier looks up revocations before checking its lease.
     VerifierLooksFirst,
-    /// A node does the same.
+    /// A node looks up the session before checking its lease.
     NodeLooksFirst,
-    /// A verifier renews its lease with a heartbeat before it has remembered the revocations that
-    /// came before that heartbeat.
+    /// A verifier renews its lease before storing the revocations that preceded the heartbeat.
     VerifierRenewsBeforeVisible,
-    /// A node takes entries as applied when they are only replicated.
+    /// A node treats replicated entries as applied.
     NodeRenewsBeforeVisible,
-    /// A node counts an entry as applied before it has sent the entry to its subscribers.
+    /// A node marks an entry as applied before sending it to subscribers.
     CountsBeforeTold,
-    /// A node reads the clock for a heartbeat after it has determined the freshness in that
-    /// heartbeat.
+    /// A node timestamps a heartbeat after computing its freshness.
     HeartbeatReadsLate,
-    /// A verifier takes a response without the nonce of its request as an anchor.
+    /// A verifier anchors on a response without checking its nonce.
     AnchorsOnCachedAnswer,
-    /// A verifier uses an anchor for heartbeats that were made before that anchor.
+    /// A verifier applies an anchor to heartbeats that predate it.
     AnchorsAfterTheBeat,
-    /// A verifier renews its lease with the response to an acknowledgement. That response is not
-    /// ordered with the stream.
+    /// A verifier renews its lease from an ack response, which is not ordered with the stream.
     RenewsByAcknowledgement,
-    /// A node forgets a verifier when its stream is gone, although its lease may still be valid.
+    /// A node ignores a disconnected verifier whose lease may still be valid.
     ForgetsVanished,
-    /// A restarted node answers for the leases that its earlier process has given.
+    /// A node ignores the leases that it granted before restarting.
     YoungVouches,
-    /// The node that confirms a revocation forgets the members that have left the cluster.
+    /// Confirmation ignores members that have left the cluster.
     ForgetsRemoved,
-    /// A leader answers when a removed node asks for the read index.
+    /// The leader serves a read index to a removed node.
     RemovedIsAnswered,
-    /// The node that confirms a revocation uses the current bound, although a larger one applied
-    /// shortly before.
+    /// Confirmation uses the current bound even if a larger one applied recently.
     ForgetsLoweredBound,
-    /// A verifier acknowledges a revocation before it has remembered it.
+    /// A verifier acknowledges a revocation before storing it.
     AcknowledgesBeforeVisible,
-    /// Nodes and verifiers ignore jumps of the wall clock.
+    /// Nodes and verifiers ignore wall clock jumps.
     IgnoresJumps,
     /// The clocks drift more than is allowed.
     ClocksRunWild,

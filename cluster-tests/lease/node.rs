@@ -15,22 +15,22 @@ use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_platform::clock::{BootTime, Clock, ClockReading, ManualClock};
 use std::sync::Arc;
 
-/// The time limit of a read round, microseconds; the same as in the shipping code.
+/// In microseconds, matching the production timeout.
 const ROUND: TrueTime = 700_000;
 
 /// A step of a node's process.
 pub(crate) enum NodeEvent {
-    /// A leader is asked to commit an entry.
+    /// The leader receives a proposal.
     Commit(ClientProposal),
-    /// A read round begins.
+    /// The node starts a read index round.
     Round,
-    /// The leader is asked for its read index. The request comes from this round of this process.
+    /// The leader receives a read index request.
     ReadIndex {
         asker: usize,
         process: u32,
         round: u32,
     },
-    /// A majority has answered the leader's round. This counts only if the leader still leads.
+    /// A quorum confirms the round. Ignored if the leader has since lost leadership.
     Quorum {
         asker: usize,
         process: u32,
@@ -38,41 +38,38 @@ pub(crate) enum NodeEvent {
         index: LogIndex,
         term: u32,
     },
-    /// The read index arrives at the node that asked for it.
     Answer {
         round: u32,
         index: LogIndex,
     },
     /// The log up to this index has reached the node.
     Delivered(LogIndex),
-    /// These three steps follow one another: new entries become visible, are sent to the streams,
-    /// and count as applied.
+    /// Applying takes three steps: entries become visible, are published to streams, and are marked
+    /// as applied.
     Show,
     Tell(LogIndex),
     Count(LogIndex),
-    /// A heartbeat has two steps: the node reads its clock, then it determines the rest and sends
-    /// the message.
+    /// A heartbeat takes two steps: reading the clock, then building and sending the message.
     Beat,
     FreshnessFields(ClockReading),
-    /// A local read has two steps: the node checks its lease, then it looks up the session.
+    /// A local read takes two steps: checking the lease, then looking up the session.
     Read,
     Look {
         began: TrueTime,
         seen: LogIndex,
     },
-    /// The leader answers the node that has proposed a revocation.
+    /// The leader responds to the node that proposed a revocation.
     Reply {
         index: LogIndex,
         asked_by: usize,
         process: u32,
     },
-    /// The node must confirm a revocation. `bound_ms` is the bound that the leader knew.
+    /// The node starts confirming a revocation. `bound_ms` is the leader's lease bound.
     Confirm {
         index: LogIndex,
         bound_ms: u64,
     },
-    /// A member is asked to report when no verifier that follows it can accept the session any
-    /// more. `Vouched` is its report.
+    /// Asks a member to send a `MemberReport` once none of its verifiers can accept the session.
     AskConfirm {
         index: LogIndex,
         by: usize,
@@ -82,11 +79,10 @@ pub(crate) enum NodeEvent {
         index: LogIndex,
         member: usize,
     },
-    /// The node checks again the revocations that it must confirm, or report on.
+    /// The node rechecks its pending confirmations and report requests.
     LookAtConfirms,
-    /// The verifier of a stream is gone.
     Lost(usize),
-    /// The requests of verifiers.
+    /// A verifier requests the revocation list.
     List {
         verifier: usize,
         process: u32,
@@ -108,11 +104,10 @@ pub(crate) struct SimulatedNode {
     pub(crate) boot: Arc<str>,
     clock: Clock,
     hands: ManualClock,
-    /// The time until which the node cannot reach its peers.
     pub(crate) cut_until: TrueTime,
-    /// The last entry that is in its log and known to be committed. It survives a restart.
+    /// The last local entry known to be committed. Survives restarts.
     pub(crate) delivered: LogIndex,
-    /// The last entry that reads can see.
+    /// The last entry visible to reads.
     pub(crate) shown: LogIndex,
     pub(crate) reported: LogIndex,
     pub(crate) counted: LogIndex,
@@ -122,7 +117,6 @@ pub(crate) struct SimulatedNode {
     answer: Option<LogIndex>,
     pub(crate) lease: Option<Lease>,
     facts: HeartbeatFacts,
-    /// The streams to which the node sends messages.
     pub(crate) streams: Vec<usize>,
     pub(crate) confirms: Confirms,
 }
@@ -181,7 +175,7 @@ impl LeaseSimulation {
         self.apply(it);
     }
 
-    /// Restarts the process. After the restart, its state may be behind its log.
+    /// Restarts the process, whose state may then lag behind its log.
     pub(crate) fn restart_node(&mut self, it: usize) {
         if self.leader == Some(it) {
             self.lead_no_more();
@@ -351,16 +345,15 @@ impl LeaseSimulation {
                     term,
                 },
             );
-            // Sometimes commit a revocation just after the leader has determined the read index for
-            // this round.
+            // Occasionally commit a revocation right after the read index is chosen.
             if self.nature.faults && self.random.chance(2) {
                 self.plan_node(1, it, NodeEvent::Commit(ClientProposal::Revocation));
             }
         }
     }
 
-    /// If the leader still leads in the same term, it also led when it was asked. It checks once
-    /// more that the asking node is a member.
+    /// Returns the read index if the requester is still a member and the term is unchanged, which
+    /// proves leadership at the time of the request.
     fn quorum(
         &mut self,
         it: usize,
@@ -400,7 +393,7 @@ impl LeaseSimulation {
         self.gain(it);
     }
 
-    /// Takes the lease when the node has applied the log up to the read index.
+    /// Renews the lease if the node has applied the log up to the read index.
     fn gain(&mut self, it: usize) {
         let renews_early = self.nature.mistake == Some(Mistake::NodeRenewsBeforeVisible);
         let node = &mut self.nodes[it];

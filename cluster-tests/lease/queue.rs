@@ -1,16 +1,15 @@
-//! The queue of planned events, the earliest first. Events for the same time come in the order in
-//! which they were planned.
+//! A time-ordered event queue. Simultaneous events run in insertion order.
 
 use crate::machine::TrueTime;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// A simulation takes less than 2^24 us and plans less than 2^22 events, of which less than 2^18
-/// wait at once. So time, order and place fit into 64 bits.
+/// A run lasts under 2^24 us and schedules under 2^22 events, with under 2^18 pending at once, so
+/// the time, sequence number, and slot fit in 64 bits.
 const ORDER_BITS: u32 = 22;
 const PLACE_BITS: u32 = 18;
 
-/// The heap moves only one number for each event. The event itself stays in `places`.
+/// The heap holds only packed keys, while the events stay in `slots`.
 pub(crate) struct EventQueue<T> {
     beginning: TrueTime,
     planned: u64,

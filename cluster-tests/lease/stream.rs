@@ -1,5 +1,5 @@
-//! A stream from a node to a verifier. Messages can be delayed and buffered for any time, and the
-//! stream can be cut at any time. Messages are never reordered or repeated.
+//! A stream from a node to a verifier. It can be delayed or disconnected at any time, but never
+//! reorders or duplicates messages.
 
 use crate::machine::TrueTime;
 use crate::node::NodeEvent;
@@ -9,7 +9,6 @@ use curfew_consensus::feed::FreshnessFields;
 use curfew_model::domain::LogIndex;
 use std::collections::VecDeque;
 
-/// A message from a node.
 pub(crate) enum NodeMessage {
     Hello {
         /// `None` if a `resync` follows.
@@ -19,7 +18,7 @@ pub(crate) enum NodeMessage {
     },
     Revocation(LogIndex),
     Heartbeat(FreshnessFields),
-    /// A client waits until all verifiers have acknowledged everything up to this index.
+    /// Requests an acknowledgment up to this index.
     Confirm(LogIndex),
     Resync(LogIndex),
 }
@@ -30,13 +29,13 @@ pub(crate) fn position(index: LogIndex) -> String {
     format!("{CLUSTER_ID}.{index}")
 }
 
-/// A message in the format of the feed.
+/// Formats a Server-Sent Event.
 pub(crate) fn event(id: Option<LogIndex>, name: &str, data: &str) -> String {
     let id = id.map_or_else(String::new, |index| format!("id: {}\n", position(index)));
     format!("{id}event: {name}\ndata: {data}\n\n")
 }
 
-/// A JSON object that contains the heartbeat fields and the fields in `more`.
+/// Builds a JSON object from the freshness fields and `extra_fields`.
 pub(crate) fn with_freshness(freshness_fields: &FreshnessFields, more: &str) -> String {
     let freshness_fields = serde_json::to_string(freshness_fields).expect("texts and numbers");
     if more.is_empty() {
@@ -46,14 +45,12 @@ pub(crate) fn with_freshness(freshness_fields: &FreshnessFields, more: &str) -> 
     }
 }
 
-/// The response to a request for the list of revocations.
 pub(crate) struct ListAnswer {
     pub(crate) nonce: u32,
     pub(crate) freshness_fields: FreshnessFields,
     pub(crate) position: LogIndex,
 }
 
-/// The response to an acknowledgement.
 #[derive(Clone)]
 pub(crate) struct AckAnswer {
     pub(crate) stream: usize,
@@ -64,17 +61,14 @@ pub(crate) struct AckAnswer {
 pub(crate) struct SimulatedStream {
     pub(crate) node: usize,
     pub(crate) verifier: usize,
-    /// The number of the verifier's process.
+    /// The verifier's process number.
     pub(crate) process: u32,
-    /// The verifier has everything up to this index. Either the node has sent it, or the verifier
-    /// has said so.
+    /// The last index sent, or initially the verifier's resume position.
     pub(crate) position: LogIndex,
-    /// Whether the node writes to it.
     pub(crate) served: bool,
-    /// Whether the verifier reads from it.
     pub(crate) read: bool,
     under_way: VecDeque<NodeMessage>,
-    /// No message arrives before this time. So a later message cannot overtake an earlier one.
+    /// No message arrives before this time, which preserves ordering.
     ready: TrueTime,
 }
 
@@ -92,7 +86,7 @@ impl SimulatedStream {
         }
     }
 
-    /// The next message to arrive; `None` if the verifier does not read the stream.
+    /// Takes the next message, discarding it if the verifier has disconnected.
     pub(crate) fn next(&mut self) -> Option<NodeMessage> {
         self.under_way.pop_front().filter(|_| self.read)
     }
@@ -125,8 +119,7 @@ impl LeaseSimulation {
         self.verifiers[verifier].stream
     }
 
-    /// A proxy or a kernel holds back all messages from now on. Returns the stream, and the time
-    /// until which it is held.
+    /// Simulates buffering by a proxy or the kernel. Returns the stream and the time it resumes.
     pub(crate) fn hold_a_stream(&mut self) -> Option<(usize, TrueTime)> {
         let until = self.now + self.random.between(50_000, 2 * self.timing.bound);
         let stream = self.a_stream()?;
@@ -143,7 +136,7 @@ impl LeaseSimulation {
         }
     }
 
-    /// The verifier stops reading the stream. The node notices this later.
+    /// Closes the verifier's end of a stream. The node notices after a delay.
     pub(crate) fn leave(&mut self, stream: usize) {
         self.streams[stream].read = false;
         let after = self.random.between(100, self.timing.bound);

@@ -1,6 +1,5 @@
-//! A simulated verifier. It gets the list of revocations, follows a stream, sends acknowledgements
-//! and verifies JWTs. The production code, [`Tracker`] and [`Core`], reads the messages, remembers
-//! revocations, renews the lease and makes the decisions. This file replaces the sockets.
+//! A simulated verifier. It runs the production [`Tracker`] and [`Core`], and replaces only their
+//! sockets.
 
 use crate::machine::{TrueTime, WALL_MS};
 use crate::mistakes::Mistake;
@@ -25,19 +24,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-/// How long a revocation is kept: longer than a simulation lasts.
+/// Longer than any simulation.
 const KEEP_MS: u64 = 600_000;
 /// The number of log indexes that have a session.
 const SESSIONS: u64 = 256;
-/// When all JWTs were issued, seconds since the epoch. It is before the time that any wall clock
-/// shows.
+/// The `iat` of all JWTs, which is earlier than any simulated wall clock.
 const ISSUED: u64 = 1_767_261_000;
-/// The lifetime of the JWTs. It is longer than the time that the wall clocks can cover.
+/// Long enough that no JWT expires during a simulation.
 const JWT_LIFE: Duration = Duration::from_secs(100_000);
 const ISSUER: &str = "https://sessions.example.com";
 
-/// What a verifier knows of the cluster: its keys, and a session for each entry that may revoke
-/// one. The first session is never revoked.
+/// The cluster's JWKS and one session per log index. Session 0 is never revoked.
 static CLUSTER: LazyLock<(String, Vec<IssuedSession>)> = LazyLock::new(|| {
     let signer = Signer::new("EdDSA", "k1");
     (
@@ -51,7 +48,7 @@ static CLUSTER: LazyLock<(String, Vec<IssuedSession>)> = LazyLock::new(|| {
 struct IssuedSession {
     claims: Claims,
     jwt: String,
-    /// The revocation of the session, as the feed sends it.
+    /// The session's revocation in feed format.
     revocation: String,
 }
 
@@ -96,30 +93,24 @@ fn session_id(index: LogIndex) -> SessionId {
 
 /// A step of a verifier's process.
 pub(crate) enum VerifierEvent {
-    /// The verifier asks for the list of revocations, which is its first step.
+    /// The verifier starts by requesting the revocation list.
     List,
     Listed(Box<ListAnswer>),
-    /// A message has arrived on a stream.
     Arrived(usize),
-    /// A stream has broken.
     Cut(usize),
-    /// With some planted mistakes, the verifier remembers a revocation only at this step.
+    /// Stores a revocation that an injected bug delayed.
     Remember(LogIndex),
-    /// The verifier acknowledges what it has applied.
     Ack,
     Acknowledged(Box<AckAnswer>),
-    /// The verifier checks whether its stream is silent.
     Watch,
-    /// A JWT is verified in two steps: the verifier checks its clock and its lease, then it looks
-    /// up the revocations.
+    /// Verification takes two steps: checking the lease, then looking up revocations.
     Verify,
     Look {
         began: TrueTime,
         fresh: Fresh,
     },
-    /// The second step with a planted mistake, where the verifier has looked up the revocations
-    /// first. `unknown` has a bit for each of the last entries, which is set if the verifier did
-    /// not know that entry.
+    /// The second step if an injected bug did the lookup first. Bit `n` of `missing_mask` is set if
+    /// the lookup missed entry `last_index - n`.
     LookedFirst {
         began: TrueTime,
         last: LogIndex,
@@ -150,11 +141,10 @@ pub(crate) struct SimulatedVerifier {
     tracker: Tracker,
     pub(crate) stream: Option<usize>,
     nonces: u32,
-    /// A response to an acknowledgement that a proxy has cached.
+    /// An ack response cached by a proxy.
     cached: Option<Box<AckAnswer>>,
     heard: TrueTime,
-    /// With a planted mistake, how many revocations the verifier has received but not remembered
-    /// yet.
+    /// Revocations that an injected bug has kept from being stored so far.
     late: u32,
 }
 
@@ -184,7 +174,7 @@ impl SimulatedVerifier {
 }
 
 impl LeaseSimulation {
-    /// Starts a new process, which knows nothing.
+    /// Starts a new process with empty state.
     pub(crate) fn start_verifier(&mut self, it: usize) {
         if let Some(stream) = self.verifiers[it].stream {
             self.leave(stream);
@@ -197,7 +187,7 @@ impl LeaseSimulation {
         self.verifier_reading(it);
         let after = self.random.between(0, 20_000);
         self.plan_verifier(after, it, VerifierEvent::List);
-        // Begin so late that without faults the verifier is fresh before the first request.
+        // Delay the first verification until a fault-free verifier would be fresh.
         for (from, event) in [
             (50_000, VerifierEvent::Watch),
             (50_000, VerifierEvent::Ack),
@@ -211,7 +201,7 @@ impl LeaseSimulation {
     pub(crate) fn verifier_reading(&mut self, it: usize) -> Reading {
         let (machine, verifier) = (&self.machines[self.nodes.len() + it], &self.verifiers[it]);
         let boot_us = machine.boot_us(self.now);
-        // A wall clock that only follows the boot clock never jumps.
+        // Deriving the wall clock from the boot clock hides all jumps.
         let wall_ms = if self.nature.mistake == Some(Mistake::IgnoresJumps) {
             WALL_MS + boot_us / 1000
         } else {
@@ -257,7 +247,7 @@ impl LeaseSimulation {
         }
     }
 
-    /// Registers a request that is sent now, and returns its nonce.
+    /// Registers an outgoing request and returns its nonce.
     fn ask(&mut self, it: usize) -> u32 {
         self.verifier_reading(it);
         let verifier = &mut self.verifiers[it];
@@ -320,7 +310,7 @@ impl LeaseSimulation {
         }
     }
 
-    /// Opens a stream on any node, from the verifier's position.
+    /// Opens a stream to a random node, resuming from the verifier's position.
     pub(crate) fn connect(&mut self, it: usize) {
         let (node, process) = (
             self.random.below(self.nodes.len()),
@@ -434,7 +424,7 @@ impl LeaseSimulation {
         }
     }
 
-    /// Reads text from the open stream.
+    /// Passes stream data to the tracker.
     fn hear(&mut self, it: usize, text: &str) -> Due {
         self.verifier_reading(it);
         let due = self.verifiers[it]
@@ -477,19 +467,18 @@ impl LeaseSimulation {
         )
     }
 
-    /// Whether the verifier may renew its lease now. With the mistake `AcknowledgesBeforeVisible`,
-    /// it must first remember all revocations, so that only its acknowledgements are too early.
+    /// With `AcknowledgesBeforeVisible`, renewal waits for delayed revocations so that only the
+    /// acknowledgments are premature.
     fn may_renew(&self, it: usize) -> bool {
         self.nature.mistake != Some(Mistake::AcknowledgesBeforeVisible)
             || self.verifiers[it].late == 0
     }
 
-    /// With the mistake `VerifierCountsFromArrival`, makes an anchor from the time at which a
-    /// message arrives.
+    /// Injects `VerifierLeaseStartsOnArrival` by anchoring on a message's arrival time.
     fn count_from_arrival(&mut self, it: usize, freshness_fields: &FreshnessFields) {
         if self.nature.mistake == Some(Mistake::VerifierCountsFromArrival) {
             let nonce = self.ask(it);
-            // The verifier has not acknowledged anything, but this makes the anchor.
+            // A fake ack response creates the anchor.
             let _ = self.verifiers[it].tracker.acknowledged(
                 with_freshness(freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
             );
@@ -513,13 +502,13 @@ impl LeaseSimulation {
     fn ack(&mut self, it: usize) {
         self.verifier_reading(it);
         let verifier = &mut self.verifiers[it];
-        // Stop waiting for the response to an earlier acknowledgement.
+        // Abandon any acknowledgment still in flight.
         verifier.tracker.not_acknowledged();
         let Some((stream, given)) = verifier.stream.zip(verifier.tracker.acknowledge()) else {
             return;
         };
         let nonce = self.ask(it);
-        // A proxy may answer instead of the node, with a response from its cache.
+        // Sometimes a proxy returns a cached response instead.
         if self.nature.faults
             && self.random.chance(20)
             && let Some(cached) = self.verifiers[it].cached.clone()
@@ -546,7 +535,7 @@ impl LeaseSimulation {
         } else {
             answer.nonce
         };
-        // The tracker refuses a response that is too late or comes from a cache.
+        // The tracker rejects late and cached responses.
         let _ = verifier.tracker.acknowledged(
             with_freshness(&answer.freshness_fields, &format!(r#""nonce":"{nonce}""#)).as_bytes(),
         );
@@ -595,8 +584,8 @@ impl LeaseSimulation {
             .core
             .lease()
             .and_then(|lease| lease.check(reading));
-        // A signature check is slow. So only a few requests call `verify`. The others use its
-        // parts, and the thread may be paused between them.
+        // Signature checks are slow, so only a few requests call `verify`. The rest run its steps
+        // separately, which also allows pauses between them.
         if self.random.chance(5) {
             assert_eq!(
                 self.verifiers[it]

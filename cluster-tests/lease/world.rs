@@ -1,4 +1,4 @@
-//! The simulated world: its machines and processes, the queue of events, and the random faults.
+//! The simulation's state, event loop, and fault injection.
 
 use crate::history::{EntryEffect, History};
 use crate::machine::{MachineClocks, TrueTime};
@@ -10,37 +10,31 @@ use crate::stream::SimulatedStream;
 use crate::verifier::{SimulatedVerifier, VerifierEvent};
 use curfew_model::domain::LogIndex;
 
-/// The time at which a simulation begins, microseconds.
 pub(crate) const BEGINNING: TrueTime = 1_000_000_000;
-/// The largest allowed drift of a clock, parts per million.
+/// The maximum clock drift that the protocol assumes.
 const DRIFT_PPM: i64 = 500;
-/// The drift in the test that breaks this assumption.
 const WILD_DRIFT_PPM: i64 = 50_000;
 
-/// An event that will happen.
 pub(crate) enum PlannedEvent {
-    /// A step of a process, given by its node or verifier and its number. It is skipped if another
-    /// process has replaced that one.
+    /// Addressed by node and process number, and dropped if that process has been replaced.
     Node(usize, u32, NodeEvent),
     Verifier(usize, u32, VerifierEvent),
-    /// A client proposes an entry. If there is no leader, it tries again later.
+    /// A client proposes an entry, retrying while there is no leader.
     Propose(ClientProposal),
-    /// The client receives the acknowledgement of its revocation. If the revocation must also be
-    /// confirmed, `by` contains the node, its process number, and the bound in milliseconds.
+    /// The client's revocation is acknowledged. If it also needs confirmation, `confirmer` holds
+    /// the node, its process number, and the bound in milliseconds.
     Acknowledge {
         index: LogIndex,
         by: Option<(usize, u32, u64)>,
     },
     Elect,
     Fault,
-    /// A machine is paused.
     Pause {
         machine: usize,
         until: TrueTime,
     },
 }
 
-/// An entry that a client can propose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClientProposal {
     Revocation,
@@ -48,7 +42,7 @@ pub(crate) enum ClientProposal {
     Removal(usize),
 }
 
-/// What has happened in a run. With these numbers, a test can check that enough has happened.
+/// Activity counters that let tests rule out a vacuous pass.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct RunCounts {
     pub(crate) revocations: u64,
@@ -62,11 +56,9 @@ pub(crate) struct RunCounts {
     pub(crate) faults: u64,
 }
 
-/// The conditions of a simulation.
 #[derive(Clone, Copy)]
 pub(crate) struct Nature {
     pub(crate) mistake: Option<Mistake>,
-    /// Whether there are faults.
     pub(crate) faults: bool,
 }
 
@@ -75,8 +67,7 @@ pub(crate) struct LeaseSimulation {
     pub(crate) random: Rng,
     pub(crate) nature: Nature,
     pub(crate) machines: Vec<MachineClocks>,
-    /// For each machine, the time until which its process does nothing, because the process or the
-    /// machine is paused.
+    /// When each machine's process resumes after a process or machine pause.
     idle_until: Vec<TrueTime>,
     pub(crate) nodes: Vec<SimulatedNode>,
     pub(crate) verifiers: Vec<SimulatedVerifier>,
@@ -92,7 +83,7 @@ pub(crate) struct LeaseSimulation {
     queue: EventQueue<PlannedEvent>,
 }
 
-/// Intervals, the staleness bound and the end of the simulation, microseconds.
+/// All values are in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     pub(crate) refresh: TrueTime,
@@ -101,7 +92,7 @@ pub(crate) struct Timing {
     end: TrueTime,
 }
 
-/// Adds a line to the log, if the log of this seed was requested.
+/// Appends a line to the trace, if tracing is enabled.
 macro_rules! say {
     ($world:expr, $($what:tt)*) => {
         if let Some(reported) = &mut $world.reported {
@@ -167,7 +158,7 @@ impl LeaseSimulation {
         MachineClocks::new(self.now, boot_us, ahead_us, ppm)
     }
 
-    /// The drift of a clock, parts per million. It is often the largest allowed drift.
+    /// Returns a clock drift, biased toward the extremes.
     fn a_rate(&mut self) -> i64 {
         let most = if self.nature.mistake == Some(Mistake::ClocksRunWild) {
             WILD_DRIFT_PPM
@@ -248,7 +239,7 @@ impl LeaseSimulation {
         }
     }
 
-    /// How long a message travels. With faults, this is sometimes much longer.
+    /// Returns a network latency, with occasional spikes if faults are enabled.
     pub(crate) fn a_hop(&mut self) -> TrueTime {
         if self.nature.faults && self.random.chance(2) {
             self.random.between(3_000, 400_000)
@@ -257,8 +248,8 @@ impl LeaseSimulation {
         }
     }
 
-    /// The time between two steps of a process. It is usually very short. With faults, the
-    /// scheduler sometimes pauses the process in between.
+    /// Returns the delay between two steps of a process, with occasional long pauses if faults are
+    /// enabled.
     pub(crate) fn a_step(&mut self) -> TrueTime {
         if self.nature.faults && self.random.chance(4) {
             self.random.between(100, 300_000)
@@ -284,8 +275,7 @@ impl LeaseSimulation {
                 PlannedEvent::Node(node, process, NodeEvent::Confirm { index, bound_ms }),
             );
         }
-        // Send requests to all nodes and verifiers just after the bound, and also at a random time
-        // before or after it.
+        // Probe right after the bound elapses, and again at a random time.
         let EntryEffect::Revocation { bound_us, .. } = self.history.what(index) else {
             return;
         };
@@ -294,7 +284,7 @@ impl LeaseSimulation {
         self.try_everybody(somewhere);
     }
 
-    /// Plans a request to every node and verifier, shortly after `after`.
+    /// Schedules a request to every node and verifier shortly after `delay`.
     pub(crate) fn try_everybody(&mut self, after: TrueTime) {
         for node in 0..self.nodes.len() {
             let at = after + self.random.between(1, 1_000);
@@ -378,8 +368,8 @@ impl LeaseSimulation {
         }
     }
 
-    /// A proxy holds back the messages of a node. Meanwhile the machine of the node is paused. Then
-    /// the node answers an acknowledgement before the messages arrive.
+    /// Stalls a stream and pauses its node, which then responds to an acknowledgment before the
+    /// stalled messages arrive.
     fn hold_over_a_pause(&mut self) {
         let Some((stream, until)) = self
             .hold_a_stream()
@@ -426,9 +416,9 @@ impl LeaseSimulation {
         say!(self, "machine {machine} is paused until {until}");
     }
 
-    /// Changes the drift of a machine's clock, and steps its wall clock. The process reads the
-    /// clocks before and after the step, so that a step back cannot hide a pause of the machine. No
-    /// process can see a pause that neither clock shows; this limit is documented.
+    /// Changes a machine's drift and steps its wall clock. The process reads the clocks before and
+    /// after, so that a backward step cannot hide a pause. Such hidden pauses are a documented
+    /// limitation.
     fn rates_and_walls(&mut self, machine: usize) {
         let (rate, step) = (
             self.a_rate(),

@@ -6,11 +6,10 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A subscriber that acknowledges every revocation at once.
+/// A subscriber that acknowledges every revocation immediately.
 pub struct AckingSubscriber(pub Arc<FeedSubscriber>);
 
 impl AckingSubscriber {
-    /// Follows the feed of a node.
     pub fn on(cluster: &TestCluster, node: u64) -> Self {
         let follower = Arc::new(cluster.follow(node, None, "ack=1&stale=fail_closed"));
         let (theirs, client) = (
@@ -43,8 +42,8 @@ impl AckingSubscriber {
         Self(follower)
     }
 
-    /// Waits until the node has a lease that is younger than the stream. By then the node has told
-    /// the leader about this verifier.
+    /// Waits until the node has renewed its lease since the stream opened, which implies that the
+    /// leader knows about this subscriber.
     pub fn wait_counted(&self) {
         self.0.wait("a lease of after it began", |received| {
             let mut beats = received
@@ -62,7 +61,7 @@ impl AckingSubscriber {
         });
     }
 
-    /// Waits until the stream with this number has begun.
+    /// Waits for a `hello` event on the given connection or a later one.
     pub fn wait_hello(&self, connection: u64) {
         self.0.wait("a hello", |received| {
             received

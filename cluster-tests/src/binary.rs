@@ -10,10 +10,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// Spawns a child process. Between fork and exec, the child holds a copy of every socket in this
 /// process, which could prevent a node from binding its port. To avoid that, no process is spawned
-/// while a thread holds `no_start`.
-///
-/// # Errors
-/// If the process cannot be spawned.
+/// while another thread holds [`spawn_lock`].
 pub fn start(command: &mut Command) -> io::Result<Child> {
     let _turn = no_start();
     command.spawn()
@@ -30,13 +27,13 @@ pub fn without_settings(command: &mut Command) -> &mut Command {
     command
 }
 
-/// No other thread can start a program while this guard exists.
+/// Prevents other threads from spawning processes until the guard is dropped.
 pub fn no_start() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The node with fault injection, or the node that `CURFEW_TEST_BIN` selects.
+/// Returns the path of the fault-injecting node binary, unless `CURFEW_TEST_BIN` overrides it.
 #[must_use]
 pub fn with_faults() -> &'static Path {
     static PATH: OnceLock<PathBuf> = OnceLock::new();
@@ -45,19 +42,17 @@ pub fn with_faults() -> &'static Path {
     })
 }
 
-/// The node as it is released, without fault injection, but built with the profile of the tests.
+/// Returns the path of the regular `curfew` binary, built with the test profile.
 #[must_use]
 pub fn plain() -> PathBuf {
     built("curfew")
 }
 
-/// The path of an example program of the workspace.
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
     built(&format!("examples/{name}"))
 }
 
-/// Cargo's target directory of the running test.
 #[must_use]
 pub fn target_dir() -> PathBuf {
     // <target>/<profile>/deps/<test>
@@ -68,7 +63,7 @@ pub fn target_dir() -> PathBuf {
         .to_owned()
 }
 
-/// The path of a binary that was built with the same profile as the running test.
+/// Locates a binary that was built with the same profile as the running test.
 fn built(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the test knows its own path");
     let profile = test

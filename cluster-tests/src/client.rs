@@ -13,32 +13,28 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 use test_support::DEADLINE;
 
-/// The recorded code when the connection was refused, so that no node answered.
+/// The error code recorded when the TCP connection is refused.
 const NOTHING_LISTENS: &str = "nothing_listens";
 
-/// The addresses of a node.
 #[derive(Debug, Clone)]
 pub struct NodeAddresses {
-    /// The id of the node.
     pub id: u64,
-    /// Its `api` listener.
     pub api: SocketAddr,
-    /// Its `admin` listener.
     pub admin: SocketAddr,
 }
 
-/// The log index in a position `<cluster>.<index>`.
+/// Parses the log index from a position of the form `<cluster>.<index>`.
 #[must_use]
 pub fn index_of(position: &str) -> Option<u64> {
     position.rsplit_once('.')?.1.parse().ok()
 }
 
-/// Why there was no response.
+/// The reason that a request received no response.
 #[derive(Debug)]
 pub enum NoAnswer {
     /// The connection was refused, so the request was definitely not applied.
     Refused(String),
-    /// The connection broke or the time was up. The node may have done what was asked.
+    /// The connection broke or timed out, so the request may have been applied.
     Lost(String),
 }
 
@@ -54,16 +50,15 @@ impl std::fmt::Display for NoAnswer {
 /// The three possible outcomes of a write (G7).
 #[derive(Debug, Clone)]
 pub enum WriteOutcome<T> {
-    /// Acknowledged.
     Done(T),
     /// Definitely not applied. Contains the error code from the problem document.
     Refused(String),
-    /// Possibly done, with the reason.
+    /// The write may or may not have been applied. Contains the error message.
     Unknown(String),
 }
 
 impl<T> WriteOutcome<T> {
-    /// The acknowledged value, if there is one.
+    /// Returns the result if the write was acknowledged.
     pub fn ok(self) -> Option<T> {
         match self {
             Self::Done(it) => Some(it),
@@ -71,10 +66,7 @@ impl<T> WriteOutcome<T> {
         }
     }
 
-    /// The acknowledged value.
-    ///
-    /// # Panics
-    /// When the write was not acknowledged. The message says how it ended.
+    /// Returns the result, or panics if the write was not acknowledged.
     #[track_caller]
     pub fn done(self, what: &str) -> T {
         match self {
@@ -85,45 +77,42 @@ impl<T> WriteOutcome<T> {
     }
 }
 
-/// What a read says about a session.
+/// The result of authenticating a session.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ReadOutcome {
-    /// The session is active; with the body of the response.
+    /// The session is active. Contains the response body.
     Active(Value),
-    /// The session is not accepted; with the code, for example `session_revoked` or
-    /// `session_not_found`.
+    /// The session was rejected. Contains the error code, such as `session_revoked`.
     No(String),
-    /// The node cannot answer now, or refused the connection; with the code.
+    /// The node is temporarily unavailable or refused the connection. Contains the error code.
     NotNow(String),
-    /// No response arrived; with the reason.
+    /// The connection broke or timed out. Contains the error message.
     Silence(String),
 }
 
 impl ReadOutcome {
-    /// Whether the session was accepted.
     #[must_use]
     pub fn is_active(&self) -> bool {
         matches!(self, Self::Active(_))
     }
 
-    /// Whether the node refused with this code.
     #[must_use]
     pub fn is_no(&self, code: &str) -> bool {
         matches!(self, Self::No(it) if it == code)
     }
 }
 
-/// A read level.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadLevel {
-    /// A fresh node answers from its own state.
+    /// Served from the local state of a fresh node.
     Local,
     /// Linearizable: the response reflects every acknowledged revocation.
     Strict,
 }
 
 impl ReadLevel {
-    /// The value of `consistency` in the HTTP API.
+    /// Returns the value for the API's `consistency` parameter.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -133,36 +122,29 @@ impl ReadLevel {
     }
 }
 
-/// A started session.
 #[derive(Debug, Clone)]
 pub struct StartedSession {
-    /// The id of the session.
     pub session: String,
-    /// The user of the session.
     pub user: String,
-    /// The session token.
     pub token: String,
-    /// The first JWT. It is empty if the session ended before the node wrote the response.
+    /// The initial JWT, or an empty string if the session ended before the node responded.
     pub jwt: String,
-    /// The log index of the start.
+    /// The index of the log entry that created the session.
     pub index: u64,
-    /// The position in the response's header.
+    /// The `Curfew-Position` response header.
     pub position: String,
 }
 
-/// An acknowledged revocation.
 #[derive(Debug, Clone)]
 pub struct AckedRevocation {
-    /// How many sessions it ended.
+    /// The number of sessions revoked.
     pub count: u64,
-    /// The log index of the revocation.
     pub index: u64,
-    /// When the request began, microseconds.
+    /// When the request was sent, in microseconds.
     pub t0: u64,
-    /// When the acknowledgement had arrived, microseconds.
+    /// When the acknowledgment arrived, in microseconds.
     pub t1: u64,
-    /// The member `confirmed` of the response. It is null unless the client asked for
-    /// `confirm=everywhere`.
+    /// The response's `confirmed` field, which is null unless `confirm=everywhere` was requested.
     pub confirmed: Value,
 }
 
@@ -172,7 +154,6 @@ pub struct RecordingClient {
     name: String,
     nodes: Vec<NodeAddresses>,
     key: String,
-    /// Whether revocations ask for `confirm=everywhere`.
     everywhere: bool,
     retries: bool,
     agent: ureq::Agent,
@@ -197,7 +178,6 @@ impl RecordingClient {
         }
     }
 
-    /// The same client with another API key.
     #[must_use]
     pub fn with_key(mut self, key: &str) -> Self {
         self.recorder.secrets.learn(key);
@@ -205,33 +185,33 @@ impl RecordingClient {
         self
     }
 
-    /// The same client, but its revocations ask for `confirm=everywhere`.
+    /// Adds `confirm=everywhere` to all revocation requests.
     #[must_use]
     pub fn everywhere(mut self) -> Self {
         self.everywhere = true;
         self
     }
 
-    /// The same client, but it makes one attempt per call. Use it to observe an unavailable node.
+    /// Disables retries, so that a test can observe an unavailable node.
     #[must_use]
     pub fn without_retries(mut self) -> Self {
         self.retries = false;
         self
     }
 
-    /// The same client with another time limit for each request.
+    /// Sets the per-request timeout.
     #[must_use]
     pub fn time_limit(mut self, time_limit: Duration) -> Self {
         self.agent = http_client(time_limit);
         self
     }
 
-    /// Starts a session of `user` with the policy's lifetimes.
+    /// Starts a session for `user` with the default lifetimes.
     pub fn start(&self, node: u64, user: &str) -> WriteOutcome<StartedSession> {
         self.start_with(node, user, json!({}))
     }
 
-    /// Starts a session of `user` with more members in the body.
+    /// Starts a session for `user` with extra fields in the request body.
     pub fn start_with(
         &self,
         node: u64,
@@ -275,7 +255,7 @@ impl RecordingClient {
         write
     }
 
-    /// Starts a session. Repeats the request until it is acknowledged.
+    /// Starts a session, retrying until the request is acknowledged.
     #[track_caller]
     pub fn start_with_retry(&self, node: u64, user: &str) -> StartedSession {
         crate::facts::wait_until(
@@ -302,7 +282,7 @@ impl RecordingClient {
         )
     }
 
-    /// Authenticates with the first JWT.
+    /// Authenticates with the session's initial JWT.
     pub fn authenticate_jwt(
         &self,
         node: u64,
@@ -334,11 +314,8 @@ impl RecordingClient {
         )
     }
 
-    /// Sends an authentication with the session token, without waiting for the response. When this
-    /// returns, the node's kernel has the request.
-    ///
-    /// # Panics
-    /// When the request cannot be sent.
+    /// Sends a token authentication request without waiting for the response. On return, the
+    /// request is in the node's socket buffer.
     #[must_use]
     pub fn authenticate_held(
         &self,
@@ -354,10 +331,7 @@ impl RecordingClient {
         )
     }
 
-    /// Like [`RecordingClient::authenticate_held`], but with the first JWT.
-    ///
-    /// # Panics
-    /// When the request cannot be sent.
+    /// Like [`Self::begin_authenticate`], but uses the session's initial JWT.
     #[must_use]
     pub fn authenticate_jwt_held(
         &self,
@@ -404,10 +378,7 @@ impl RecordingClient {
         }
     }
 
-    /// Reads the record of a session. Returns whether the session is active.
-    ///
-    /// # Errors
-    /// When the node does not answer, or cannot answer now.
+    /// Looks up a session by ID. Fails if the node is unavailable.
     pub fn look(&self, node: u64, session: &str, level: ReadLevel) -> Result<bool, String> {
         let t0 = now_us();
         let path = format!("/v1/sessions/{session}?consistency={}", level.word());
@@ -437,10 +408,7 @@ impl RecordingClient {
         Ok(active)
     }
 
-    /// Reads all sessions of a user with `strict`, and records their ids.
-    ///
-    /// # Errors
-    /// When the node does not answer, or cannot answer now.
+    /// Lists a user's sessions with a strict read and records their IDs in the history.
     pub fn list(&self, node: u64, user: &str) -> Result<(), String> {
         let (t0, mut sessions, mut cursor) = (now_us(), Vec::new(), String::new());
         loop {
@@ -462,7 +430,6 @@ impl RecordingClient {
         Ok(())
     }
 
-    /// Ends one session.
     pub fn revoke(&self, node: u64, session: &StartedSession) -> WriteOutcome<AckedRevocation> {
         let operation = Operation::RevokeSession {
             session: session.session.clone(),
@@ -474,7 +441,7 @@ impl RecordingClient {
         )
     }
 
-    /// Ends all sessions of a user, or all but `except`.
+    /// Revokes all of a user's sessions other than `except`.
     pub fn revoke_user(
         &self,
         node: u64,
@@ -495,7 +462,8 @@ impl RecordingClient {
         )
     }
 
-    /// Ends the sessions of all users that started before `moment`, at which `spared` started.
+    /// Revokes all sessions started before `cutoff`, which must be the start time of
+    /// `first_retained`.
     pub fn revoke_before(
         &self,
         node: u64,
@@ -511,7 +479,7 @@ impl RecordingClient {
         )
     }
 
-    /// Ends one session. Repeats the request until it is acknowledged.
+    /// Revokes a session, retrying until the request is acknowledged.
     #[track_caller]
     pub fn revoke_with_retry(&self, node: u64, session: &StartedSession) -> AckedRevocation {
         crate::facts::wait_until(
@@ -523,11 +491,8 @@ impl RecordingClient {
         )
     }
 
-    /// Sends any request to a node's `api` listener, with the client's API key. The history does
-    /// not record it.
-    ///
-    /// # Errors
-    /// When no response arrived.
+    /// Sends an authenticated request to a node's `api` listener without recording it in the
+    /// history.
     pub fn ask(
         &self,
         node: u64,
@@ -538,10 +503,7 @@ impl RecordingClient {
         self.send(self.address(node).api, method, path, body, &[])
     }
 
-    /// Like [`RecordingClient::ask`], with more headers.
-    ///
-    /// # Errors
-    /// When no response arrived.
+    /// Like [`Self::request`], with extra headers.
     pub fn ask_with(
         &self,
         node: u64,
@@ -553,10 +515,7 @@ impl RecordingClient {
         self.send(self.address(node).api, method, path, body, headers)
     }
 
-    /// Sends any request to a node's `admin` listener, with the client's API key.
-    ///
-    /// # Errors
-    /// When no response arrived.
+    /// Sends an authenticated request to a node's `admin` listener.
     pub fn ask_admin(
         &self,
         node: u64,
@@ -567,10 +526,7 @@ impl RecordingClient {
         self.send(self.address(node).admin, method, path, body, &[])
     }
 
-    /// Like [`RecordingClient::ask_admin`], with more headers.
-    ///
-    /// # Errors
-    /// When no response arrived.
+    /// Like [`Self::admin_request`], with extra headers.
     pub fn ask_admin_with(
         &self,
         node: u64,
@@ -582,7 +538,7 @@ impl RecordingClient {
         self.send(self.address(node).admin, method, path, body, headers)
     }
 
-    /// Sends a write to the `admin` listener, with this `Idempotency-Key`.
+    /// Sends a write to the `admin` listener with the given `Idempotency-Key`.
     pub fn admin_under(
         &self,
         key: &str,
@@ -600,7 +556,6 @@ impl RecordingClient {
         ))
     }
 
-    /// Sends a write to the `admin` listener.
     pub fn admin(
         &self,
         node: u64,
@@ -714,7 +669,7 @@ impl RecordingClient {
         );
     }
 
-    /// Adds an operation that began at `t0` and ends now to the history.
+    /// Records an operation that started at `t0` and has just finished.
     pub fn note(&self, node: u64, operation: Operation, t0: u64, ending: OperationOutcome) {
         self.recorder.add(HistoryLine {
             client: self.name.clone(),
@@ -787,7 +742,7 @@ impl RecordingClient {
     }
 }
 
-/// Whether an error code means that the request was not applied, for a temporary reason.
+/// Returns whether the error is transient and guarantees that the request was not applied.
 fn is_retryable(code: &str) -> bool {
     test_support::http::NOT_APPLIED.contains(&code)
         || matches!(code, "request_timeout" | "status_408")
@@ -807,7 +762,7 @@ impl<T> WriteOutcome<T> {
     }
 }
 
-/// A request that was sent, and whose response was not read yet.
+/// An in-flight request whose response has not been read yet.
 #[derive(Debug)]
 pub struct PendingRead {
     client: RecordingClient,
@@ -837,15 +792,14 @@ impl PendingRead {
     }
 }
 
-/// What the response to an authentication means.
 #[track_caller]
 fn seen(answer: Result<HttpAnswer, NoAnswer>) -> ReadOutcome {
     match answer {
         Ok(answer) if answer.status == 200 => ReadOutcome::Active(answer.body),
         Ok(answer) if answer.status == 401 => ReadOutcome::No(answer.code()),
         Ok(answer) if matches!(answer.status, 503 | 429) => ReadOutcome::NotNow(answer.code()),
-        // A 408 without a body means that the request's head arrived too late. A paused node counts
-        // the pause too.
+        // A bare 408 means that the request headers timed out, which can happen while the node is
+        // paused.
         Ok(answer) if answer.status == 408 => ReadOutcome::NotNow("request_timeout".to_owned()),
         Ok(answer) => {
             panic!("a read was answered with what the contract does not know: {answer:?}")
@@ -890,7 +844,7 @@ fn ending<T>(write: &WriteOutcome<T>, index: impl Fn(&T) -> u64) -> OperationOut
     }
 }
 
-/// The first JWT. It may be missing only if the session has already ended.
+/// Extracts the JWT, which may be missing only if the session has already ended.
 #[track_caller]
 fn first_jwt(started: &Value) -> String {
     let jwt = &started["session_jwt"];

@@ -1,9 +1,9 @@
-//! The clock of the history: `CLOCK_MONOTONIC` in microseconds. It is the same for all threads and
-//! processes of this machine.
+//! Timestamps for the history. They come from `CLOCK_MONOTONIC`, so they are comparable across
+//! threads and processes.
 
 use std::time::Duration;
 
-/// Microseconds of `CLOCK_MONOTONIC`.
+/// Returns the monotonic time in microseconds.
 #[must_use]
 pub fn now_us() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
@@ -12,7 +12,7 @@ pub fn now_us() -> u64 {
     seconds * 1_000_000 + nanoseconds / 1_000
 }
 
-/// Blocks this thread for `time`. To wait for a condition, use [`crate::facts`] instead.
+/// Blocks the current thread. To wait for a condition, use [`crate::conditions`] instead.
 pub fn park(time: Duration) {
     let until = now_us() + u64::try_from(time.as_micros()).expect("parks are short");
     loop {

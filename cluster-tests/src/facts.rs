@@ -1,5 +1,4 @@
-//! Waits for conditions. A test says what must become true and by when; it does not sleep for a
-//! fixed time.
+//! Polls for cluster conditions, so that tests don't have to sleep for a fixed time.
 
 use crate::client::{ReadLevel, RecordingClient, WriteOutcome};
 use crate::cluster::TestCluster;
@@ -14,7 +13,7 @@ use test_support::DEADLINE;
 /// The number of threads that read the sessions at the end of a test. Concurrent reads share a read
 /// barrier, so more threads use less CPU time.
 const CHECKS_AT_ONCE: usize = 48;
-/// How often [`holds_for`] checks its condition.
+/// How often [`assert_holds_for`] checks its condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(15);
 
 /// Calls `condition` until it returns a value, or panics after [`DEADLINE`].
@@ -29,7 +28,7 @@ pub fn wait_until<T>(what: &str, condition: impl FnMut() -> Result<T, String>) -
     wait_until_within(what, DEADLINE, condition)
 }
 
-/// Like [`wait_until`], with a different time limit.
+/// Like [`wait_until`], with a custom timeout.
 #[track_caller]
 pub fn wait_until_within<T>(
     what: &str,
@@ -42,10 +41,7 @@ pub fn wait_until_within<T>(
     }
 }
 
-/// Checks repeatedly that `fact` stays true for `time`. Use it for something that must not happen.
-///
-/// # Panics
-/// When a check finds `fact` false.
+/// Asserts that `condition` stays true for `duration`.
 #[track_caller]
 pub fn holds_for(what: &str, time: Duration, mut fact: impl FnMut() -> bool) {
     let until = deadline(time);
@@ -59,8 +55,8 @@ fn deadline(within: Duration) -> u64 {
     clock::now_us() + u64::try_from(within.as_micros()).expect("a deadline within reason")
 }
 
-/// Ends a test. Waits until all running nodes are fresh, reads every session of the history once
-/// more, judges the history, and compares the state digests of the nodes.
+/// Runs the end-of-test checks: waits until all running nodes are fresh, rereads every session,
+/// validates the history, and compares state digests.
 #[track_caller]
 pub fn check_final_state(cluster: &TestCluster) {
     cluster.all_fresh();
@@ -70,7 +66,7 @@ pub fn check_final_state(cluster: &TestCluster) {
     equal_digests(cluster);
 }
 
-/// Checks the history so far against this staleness bound.
+/// Validates the history so far against the given staleness bound.
 #[track_caller]
 pub fn none_later_than(cluster: &TestCluster, max_staleness_ms: u64) {
     check::none_of(&check::history(
@@ -79,9 +75,8 @@ pub fn none_later_than(cluster: &TestCluster, max_staleness_ms: u64) {
     ));
 }
 
-/// Reads every session of the history once more, with `strict` and at all nodes in turn, so that
-/// the checker can see whether acknowledged writes still hold. Several threads read at the same
-/// time, because each read waits for a majority.
+/// Rereads every session in the history, so that the checker can detect lost writes. The reads are
+/// strict and spread across all nodes, and they run concurrently because each waits for a quorum.
 #[track_caller]
 fn look_again(cluster: &TestCluster) {
     let nodes = cluster.running();
@@ -106,8 +101,8 @@ fn look_again(cluster: &TestCluster) {
     });
 }
 
-/// Lists the sessions of each user whose start was refused. A client has no id by which it could look
-/// for such a session.
+/// Lists the sessions of every user with a rejected start request. If such a request created a
+/// session anyway, the client has no ID to look it up by.
 #[track_caller]
 fn list_refused_users(cluster: &TestCluster) {
     let lines = cluster.recorder().lines().into_iter();
@@ -139,11 +134,8 @@ fn session_of(operation: Operation) -> Option<String> {
     }
 }
 
-/// Waits until all running nodes have the same applied index. Their state digests must then be
-/// equal (G9).
-///
-/// # Panics
-/// When two nodes have different states at the same index, or do not reach the same index in time.
+/// Waits until all running nodes reach the same applied index, then asserts that their state
+/// digests match (G9).
 #[track_caller]
 pub fn equal_digests(cluster: &TestCluster) {
     let compared = wait_until("all nodes at the same applied index", || {
@@ -168,7 +160,7 @@ pub fn equal_digests(cluster: &TestCluster) {
     );
 }
 
-/// Adds a started, empty node as a learner.
+/// Adds a running node with no data as a learner.
 #[track_caller]
 pub fn add_member(cluster: &TestCluster, leader: u64, id: u64) {
     let client = cluster.client("members");
@@ -181,10 +173,8 @@ pub fn add_member(cluster: &TestCluster, leader: u64, id: u64) {
     });
 }
 
-/// Removes a member through a node. An attempt with an unknown outcome may have done that already.
-///
-/// # Panics
-/// When no attempt succeeds in time.
+/// Removes `member` via `node`. Tolerates `member_not_found` if an earlier attempt had an unknown
+/// outcome.
 #[track_caller]
 pub fn remove_member(client: &RecordingClient, node: u64, member: u64) {
     let (path, mut may_be_done) = (format!("/admin/v1/cluster/members/{member}"), false);
@@ -200,7 +190,6 @@ pub fn remove_member(client: &RecordingClient, node: u64, member: u64) {
     });
 }
 
-/// The findings of a node about its cluster, or why it gives none.
 fn findings(cluster: &TestCluster, node: u64) -> Result<Vec<Value>, String> {
     let answer = cluster
         .client("operator")
@@ -213,13 +202,13 @@ fn findings(cluster: &TestCluster, node: u64) -> Result<Vec<Value>, String> {
         .ok_or(answer.text)
 }
 
-/// Whether a node answers, and has the finding with this name.
+/// Returns whether the node is reachable and reports the named finding.
 #[must_use]
 pub fn has_finding(cluster: &TestCluster, node: u64, name: &str) -> bool {
     findings(cluster, node).is_ok_and(|all| all.iter().any(|it| it["name"] == name))
 }
 
-/// Waits until a node has the finding with this name.
+/// Waits until the node reports the named finding.
 #[track_caller]
 pub fn finding_begins(cluster: &TestCluster, node: u64, name: &str) -> Value {
     wait_until(&format!("node {node} finds {name}"), || {
@@ -229,7 +218,7 @@ pub fn finding_begins(cluster: &TestCluster, node: u64, name: &str) -> Value {
     })
 }
 
-/// Waits until a node answers without the finding with this name.
+/// Waits until the node no longer reports the named finding.
 #[track_caller]
 pub fn finding_ends(cluster: &TestCluster, node: u64, name: &str) {
     wait_until(&format!("{name} ends on node {node}"), || {

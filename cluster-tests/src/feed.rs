@@ -1,5 +1,5 @@
-//! A subscriber of the revocation feed. It runs in its own thread, resumes with `Last-Event-ID` and
-//! keeps every event.
+//! A revocation feed subscriber that runs on a background thread, resumes with `Last-Event-ID`, and
+//! records every event.
 
 use crate::client::NodeAddresses;
 use crate::clock::{now_us, park};
@@ -13,28 +13,28 @@ use std::time::Duration;
 /// One event, and the connection on which it arrived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReceivedEvent {
-    /// The number of the connection. Each subscriber counts its connections from 1.
+    /// The subscriber's connection number, starting at 1.
     pub connection: u64,
     /// The node that sent the event.
     pub node: u64,
-    /// When the subscriber read the event, microseconds.
+    /// When the subscriber read the event, in microseconds.
     pub at: u64,
-    /// The event id, which is a position, if the event has one.
+    /// The event ID, which is a log position.
     pub id: Option<String>,
     /// `hello`, `revocation`, `heartbeat`, `keys` or `resync`.
     pub event: String,
-    /// The JSON text, byte for byte.
+    /// The raw JSON payload.
     pub data: String,
 }
 
 impl ReceivedEvent {
-    /// The log index in the event's position.
+    /// Returns the log index from the event ID.
     #[must_use]
     pub fn index(&self) -> Option<u64> {
         self.id.as_deref().and_then(crate::client::index_of)
     }
 
-    /// The data as JSON; null if it is not JSON.
+    /// Parses the payload, or returns null if it is not valid JSON.
     #[must_use]
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.data).unwrap_or(serde_json::Value::Null)
@@ -46,7 +46,7 @@ struct SubscriberState {
     received: Mutex<Vec<ReceivedEvent>>,
     /// The open socket, so that another thread can break the connection.
     socket: Mutex<Option<TcpStream>>,
-    /// The number of connections tried so far. It selects the next node.
+    /// The number of connection attempts so far, used to pick nodes round-robin.
     turn: std::sync::atomic::AtomicUsize,
     over: AtomicBool,
 }
@@ -76,13 +76,11 @@ impl FeedSubscriber {
         Self { shared }
     }
 
-    /// All events so far.
     #[must_use]
     pub fn received(&self) -> Vec<ReceivedEvent> {
         lock(&self.shared.received).clone()
     }
 
-    /// All revocations so far.
     #[must_use]
     pub fn revocations(&self) -> Vec<ReceivedEvent> {
         self.received()
@@ -91,7 +89,7 @@ impl FeedSubscriber {
             .collect()
     }
 
-    /// Waits until `wanted` finds something in the events so far.
+    /// Waits until `find` returns `Some` for the events received so far.
     #[track_caller]
     pub fn wait<T>(&self, what: &str, wanted: impl Fn(&[ReceivedEvent]) -> Option<T>) -> T {
         crate::facts::wait_for(&format!("the feed tells {what}"), || {
@@ -99,8 +97,7 @@ impl FeedSubscriber {
         })
     }
 
-    /// Waits until the subscriber has received everything up to `index`. That is so when a
-    /// revocation, a heartbeat or another event has this index or a higher one.
+    /// Waits until the subscriber has caught up to `index`, as shown by an event of any type.
     #[track_caller]
     pub fn wait_index(&self, index: u64) {
         self.wait(&format!("index {index}"), |received| {
@@ -111,7 +108,7 @@ impl FeedSubscriber {
         });
     }
 
-    /// Breaks the connection. The subscriber resumes at its next node.
+    /// Closes the connection, which makes the subscriber resume on the next node.
     pub fn break_off(&self) {
         if let Some(socket) = lock(&self.shared.socket).take() {
             // The connection may be closed already.
@@ -127,7 +124,8 @@ impl Drop for FeedSubscriber {
     }
 }
 
-/// The node's kernel sizes its send buffer by the segments. With those of loopback, the buffers would take megabytes.
+/// Connects with a small segment size. The kernel scales the node's send buffer with it, and the
+/// loopback default would buffer megabytes.
 fn connect_with_small_buffers(to: std::net::SocketAddr) -> std::io::Result<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.set_tcp_mss(536)?;
@@ -136,10 +134,9 @@ fn connect_with_small_buffers(to: std::net::SocketAddr) -> std::io::Result<TcpSt
     Ok(socket.into())
 }
 
-/// The longest time until the node's kernel retransmits dropped data. After a longer silence it has
-/// given up.
+/// The longest that the kernel waits before retransmitting dropped data.
 const SENT_AGAIN_WITHIN: Duration = Duration::from_secs(70);
-/// How often a stalled subscriber reads a little, microseconds, and how many events it reads then.
+/// How often a stalled subscriber reads a batch of events to stay connected.
 const READ_EVERY_US: u64 = 10_000_000;
 const READ_AT_ONCE: usize = 400;
 
@@ -154,9 +151,6 @@ pub struct Stalled {
 
 impl Stalled {
     /// Opens a stream, and reads only the first event.
-    ///
-    /// # Panics
-    /// When the node does not open a stream.
     #[track_caller]
     pub fn open(node: &NodeAddresses, key: &str, after: Option<&str>) -> Self {
         let target = format!(
@@ -176,11 +170,8 @@ impl Stalled {
         stalled
     }
 
-    /// Reads a few events if the last read was some time ago. The node's kernel drops a client that
+    /// Reads a batch of events if none were read recently, because the kernel drops a client that
     /// reads nothing for a minute.
-    ///
-    /// # Panics
-    /// When the stream ends.
     #[track_caller]
     pub fn stay_connected(&mut self) {
         let last = self.received.last().map_or(0, |received| received.at);
@@ -191,13 +182,11 @@ impl Stalled {
         }
     }
 
-    /// Reads until an event has this index or a higher one. Returns all events.
-    ///
-    /// # Panics
-    /// When the stream ends before that.
+    /// Reads until the stream reaches `index`, and returns all events received.
     #[track_caller]
     pub fn read_on(mut self, index: u64) -> Vec<ReceivedEvent> {
-        // The full socket has dropped data. The node's kernel retransmits it at growing intervals.
+        // Data was dropped while the socket buffer was full, and the kernel retransmits it with
+        // backoff.
         self.socket
             .set_read_timeout(Some(SENT_AGAIN_WITHIN))
             .expect("a socket has a time-out");
@@ -240,8 +229,8 @@ fn follow(
     for connection in 1.. {
         let turn = shared.turn.fetch_add(1, Ordering::SeqCst);
         let node = &nodes[turn % nodes.len()];
-        // The start position is in the query until an event with an id has arrived. After that, the
-        // header has the position.
+        // Pass the start position in the query only until there is a `Last-Event-ID` to resume
+        // from.
         let after = after
             .as_deref()
             .filter(|_| last.is_none())

@@ -1,113 +1,92 @@
-//! Records what the clients observed, one line per operation, with timestamps from a single clock.
-//! [`crate::check`] validates this history.
+//! Records every client operation with timestamps from a single clock. [`crate::check`] validates
+//! the resulting history.
 
 use crate::secrets::SeenSecrets;
 use serde::Serialize;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How an operation ended, as its client saw it.
+/// The outcome of an operation, as observed by the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub enum OperationOutcome {
     /// A write that was acknowledged.
-    Done {
-        /// The log index of the write.
-        index: u64,
-    },
+    Done { index: u64 },
     /// A revocation with `confirm=everywhere` that was acknowledged.
-    Everywhere {
-        /// The log index of the revocation.
-        index: u64,
-    },
-    /// A write that was acknowledged without its log index, as `redis` does.
+    Everywhere { index: u64 },
+    /// A write that was acknowledged without a log index, as in the Redis protocol.
     Acknowledged,
     /// A read that found the session active.
     Accepted,
     /// A write that was definitely not applied, or a read that rejected the session.
     Refused {
-        /// The code of the problem document.
+        /// The error code from the response.
         code: String,
     },
     /// The outcome is unknown: status 504, a timeout or a broken connection.
     Unknown,
 }
 
-/// What the client requested.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub enum Operation {
-    /// Start a session.
     Start {
-        /// The user of the session.
         user: String,
-        /// The id of the new session. It is known only if the start was acknowledged.
+        /// The new session's ID, known only if the request was acknowledged.
         session: Option<String>,
     },
-    /// Authenticate, or another read that says whether the session is active.
+    /// Any read that reveals whether a session is active, such as authentication.
     Read {
-        /// The id of the session.
         session: String,
-        /// Whether the read level was `strict`.
         strict: bool,
     },
-    /// A strict read of all sessions of a user, the ended ones too.
+    /// List a user's sessions, including ended ones, with a strict read.
     List {
-        /// The user.
         user: String,
-        /// The ids of the sessions.
+        /// The session IDs returned.
         sessions: Vec<String>,
     },
     /// Replace the value of a stored session.
     Save {
-        /// The id of the session.
         session: String,
-        /// The number in the value. No other save has it.
+        /// A unique ID for this save, embedded in the value.
         save: u64,
     },
-    /// A strict read that got the value of a stored session.
+    /// A strict read that returned the value of a stored session.
     Load {
-        /// The id of the session.
         session: String,
-        /// The number in the value.
+        /// The ID of the save that wrote the value.
         save: u64,
     },
-    /// End one session.
     RevokeSession {
-        /// The id of the session.
         session: String,
     },
-    /// End all sessions of a user, or all but one.
+    /// Revoke all of a user's sessions, with one optional exception.
     RevokeUser {
-        /// The user whose sessions end.
         user: String,
-        /// The id of the session that stays active.
+        /// The ID of the session to keep active.
         except: Option<String>,
     },
-    /// End the sessions of all users that started before a moment.
+    /// Revoke all sessions started before a cutoff time.
     RevokeBefore {
-        /// Only sessions that started before this log index end.
+        /// The cutoff, as an exclusive log index.
         below: u64,
     },
 }
 
-/// One operation.
+/// A recorded operation and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HistoryLine {
-    /// The name of the client.
     pub client: String,
-    /// The node that was asked. A number above [`crate::load::tries::NOT_A_NODE`] is a verifier.
+    /// The target node. IDs above [`crate::load::readers::VERIFIER_ID_BASE`] identify verifiers.
     pub node: u64,
-    /// What the client requested.
     pub operation: Operation,
-    /// When the request began, microseconds of `CLOCK_MONOTONIC`.
+    /// When the request was sent, in microseconds of `CLOCK_MONOTONIC`.
     pub t0: u64,
-    /// When the response had arrived, or the client gave up; same clock.
+    /// When the response arrived or the client gave up, on the same clock as `t0`.
     pub t1: u64,
-    /// How the operation ended.
     pub ending: OperationOutcome,
 }
 
 impl HistoryLine {
-    /// Whether it is a write that was acknowledged.
     #[must_use]
     pub fn is_acknowledged(&self) -> bool {
         matches!(
@@ -133,13 +112,12 @@ impl fmt::Display for HistoryLine {
 #[derive(Debug, Clone, Default)]
 pub struct Recorder {
     lines: Arc<Mutex<Vec<HistoryLine>>>,
-    /// The secrets that the clients sent or received. They must not be in any log or data
+    /// The secrets that clients sent or received, which must not appear in any log or data
     /// directory.
     pub secrets: SeenSecrets,
 }
 
 impl Recorder {
-    /// Adds a line.
     pub fn add(&self, line: HistoryLine) {
         self.lines
             .lock()
@@ -147,7 +125,7 @@ impl Recorder {
             .push(line);
     }
 
-    /// All lines so far, sorted by the start of the request.
+    /// Returns all entries so far, sorted by start time.
     #[must_use]
     pub fn lines(&self) -> Vec<HistoryLine> {
         let mut lines = self
@@ -159,7 +137,7 @@ impl Recorder {
         lines
     }
 
-    /// When the last recorded operation of a client began.
+    /// Returns the start time of the client's most recent operation.
     #[must_use]
     pub fn last_began_us(&self, client: &str) -> Option<u64> {
         let lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);

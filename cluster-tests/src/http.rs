@@ -1,5 +1,5 @@
-//! HTTP requests to nodes, examples, and browsers through `ureq`, which can time out a request to a
-//! paused node and reports whether a failed request was sent.
+//! HTTP helpers built on `ureq`, which can time out a request to a paused node and reports whether
+//! a failed request was sent.
 
 use std::time::Duration;
 use ureq::http::Response;
@@ -7,10 +7,10 @@ use ureq::{Agent, Body, Error};
 
 pub use test_support::http::HttpResponse as HttpAnswer;
 
-/// A client that returns every status as a response, and gives up after this time.
+/// Builds a client that does not treat 4xx and 5xx responses as errors.
 pub fn http_client(give_up: Duration) -> Agent {
-    // Use a new connection for each request. On a kept connection to a killed node, a certain
-    // refusal would look like an unknown outcome.
+    // Disable connection reuse. A request to a killed node then fails with "connection refused"
+    // instead of having an unknown outcome.
     Agent::config_builder()
         .timeout_global(Some(give_up))
         .http_status_as_error(false)
@@ -22,7 +22,6 @@ pub fn http_client(give_up: Duration) -> Agent {
         .new_agent()
 }
 
-/// Reads a whole response.
 pub fn answer_of(sent: Result<Response<Body>, Error>) -> Result<HttpAnswer, Error> {
     let mut response = sent?;
     let body = response.body_mut().read_to_vec()?;

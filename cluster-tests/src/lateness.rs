@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How long the thread sleeps at a time: about as long as a node waits between two rounds.
+/// Roughly the time that a node waits between rounds.
 const NAP: Duration = Duration::from_millis(5);
 
-/// A running measurement.
+/// A background thread that tracks how late it wakes from short sleeps.
 #[derive(Debug)]
 pub struct Lateness {
     over: Arc<AtomicBool>,
@@ -22,7 +22,6 @@ pub struct Lateness {
 }
 
 impl Lateness {
-    /// Begins to measure.
     #[must_use]
     pub fn begin() -> Self {
         let (over, worst_us) = (
@@ -46,10 +45,7 @@ impl Lateness {
         }
     }
 
-    /// Ends the measurement. Returns the longest delay.
-    ///
-    /// # Panics
-    /// Never: the measuring thread does not fail.
+    /// Stops measuring and returns the longest delay observed.
     #[must_use]
     pub fn worst(mut self) -> Duration {
         self.over.store(true, Ordering::SeqCst);

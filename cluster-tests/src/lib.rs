@@ -2,19 +2,19 @@
 //! and lets new nodes join.
 //!
 //! The harness uses only Curfew's binary, configuration file and HTTP API. It shares no code with
-//! the node, so that a mistake in the node is not repeated in its tests.
+//! the node, so a bug in the node cannot be masked by the same bug in its tests.
 //!
-//! - [`cluster`] starts node processes and injects faults. [`proxy`] forwards each link between two
-//!   nodes, and can disturb it.
-//! - [`http`] sends requests. [`client`] also records the results in the [`history`]. [`feed`] follows the
-//!   revocation feed. [`load`] keeps sending requests.
-//! - [`facts`] waits for conditions. [`check`] judges the history. [`secrets`] searches logs and
-//!   data directories for secrets.
-//! - [`redis_client`] reads and writes sessions as a web framework does. [`stored`] records that in
-//!   the history.
-//! - [`browser`] drives a real browser, and checks its pages.
+//! - [`cluster`] starts node processes and injects faults. [`proxy`] injects network faults between
+//!   nodes.
+//! - [`http`] sends requests, and [`client`] also records them in the [`history`]. [`feed`]
+//!   subscribes to the revocation feed. [`load`] generates background load.
+//! - [`conditions`] waits for conditions. [`check`] validates the history. [`secrets`] scans logs
+//!   and data directories for leaked secrets.
+//! - [`redis_client`] speaks the Redis protocol. [`stored_sessions`] uses it like a web framework
+//!   and records the results in the history.
+//! - [`browser`] tests pages in a real browser.
 //! - [`machines`] creates network namespaces, for tests that need more than one machine.
-//! - [`mock`] has a login provider and a receiver of webhooks, which the nodes call.
+//! - [`mock`] provides a mock identity provider and webhook receiver.
 
 #![forbid(unsafe_code)]
 

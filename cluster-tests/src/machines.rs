@@ -1,7 +1,7 @@
-//! Simulates several machines with network namespaces. A virtual cable connects each machine to a
-//! switch, which has its own namespace. The network of the host is not used.
+//! Simulates several machines with network namespaces. A veth pair connects each machine to a
+//! bridge in a separate namespace, so the host network is not used.
 //!
-//! This needs root, the command `ip`, and `python3` to capture packets.
+//! Requires root, `ip`, and `python3` (for packet capture).
 
 use crate::binary;
 use crate::facts::wait_until;
@@ -11,11 +11,10 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tempfile::TempDir;
 
-/// Machines 1 to `count`, and the programs that run on them. Dropping this value ends and removes
-/// them all.
+/// A network of machines numbered 1 to `count`. Dropping it kills their processes and deletes their
+/// namespaces.
 #[derive(Debug)]
 pub struct NetworkMachines {
-    /// The prefix of the namespaces' names.
     name: String,
     count: u64,
     running: Vec<(u64, Child)>,
@@ -24,7 +23,7 @@ pub struct NetworkMachines {
     environment: Vec<(String, String)>,
 }
 
-/// A process that captures all packets on a cable.
+/// A process that captures all packets on a machine's link.
 #[derive(Debug)]
 struct Capture {
     process: Child,
@@ -32,16 +31,16 @@ struct Capture {
     file: PathBuf,
 }
 
-/// This text is sent unencrypted through each captured cable, and the capture must contain it.
+/// Sent unencrypted during every capture to prove that the capture works.
 const IN_THE_CLEAR: &str = "a text in the clear";
 
 impl NetworkMachines {
-    /// Creates the machines and their cables.
+    /// Creates and connects the machines.
     ///
     /// # Errors
-    /// Why the host cannot do that.
+    /// If the host lacks the required privileges or tools.
     pub fn start(count: u64) -> Result<Self, String> {
-        // The tests of one process run at the same time, so each needs another name.
+        // Tests in one process run concurrently, so each needs a unique prefix.
         static STARTED: AtomicU64 = AtomicU64::new(0);
         let name = format!(
             "curfew-{}-{}",
@@ -93,16 +92,12 @@ impl NetworkMachines {
         self
     }
 
-    /// The address at which the other machines reach a machine.
     #[must_use]
     pub fn address(machine: u64) -> String {
         format!("10.74.2.{machine}")
     }
 
-    /// The directory of a machine. It is created if necessary.
-    ///
-    /// # Panics
-    /// When the directory cannot be created.
+    /// Returns a machine's working directory, creating it if necessary.
     #[must_use]
     pub fn home(&self, machine: u64) -> PathBuf {
         let home = self.home.path().join(machine.to_string());
@@ -110,7 +105,7 @@ impl NetworkMachines {
         home
     }
 
-    /// A command that runs on a machine, in its directory.
+    /// Builds a command that runs in a machine's namespace and working directory.
     #[must_use]
     pub fn command(&self, machine: u64, program: &Path, arguments: &[&str]) -> Command {
         let mut command = self.inside(&self.namespace(machine), program, arguments);
@@ -118,10 +113,7 @@ impl NetworkMachines {
         command
     }
 
-    /// Runs a command on a machine to its end.
-    ///
-    /// # Panics
-    /// When it cannot be started.
+    /// Runs a command on a machine and waits for it to exit.
     #[must_use]
     pub fn run(&self, machine: u64, program: &Path, arguments: &[&str]) -> Output {
         let mut command = self.command(machine, program, arguments);
@@ -136,11 +128,7 @@ impl NetworkMachines {
             .unwrap_or_else(|error| panic!("{program:?} on machine {machine}: {error}"))
     }
 
-    /// Starts a program that runs until it is stopped; its output goes into the file `log` of the
-    /// machine's directory.
-    ///
-    /// # Panics
-    /// When it cannot be started.
+    /// Spawns a background process whose output goes to `log` in the machine's directory.
     pub fn serve(&mut self, machine: u64, program: &Path, arguments: &[&str]) {
         let log =
             std::fs::File::create(self.home(machine).join("log")).expect("the log can be written");
@@ -174,11 +162,7 @@ impl NetworkMachines {
         }
     }
 
-    /// Captures all packets on the cable of a machine, until [`Self::captured`]. Returns when the
-    /// capture has begun.
-    ///
-    /// # Panics
-    /// When Python cannot be started.
+    /// Starts capturing a machine's packets, and returns once the capture is running.
     pub fn capture(&mut self, machine: u64) {
         let into = self.home(machine).join("cable");
         let listen = "import socket, sys\n\
@@ -206,12 +190,11 @@ impl NetworkMachines {
         });
     }
 
-    /// Ends the capture, and returns its bytes. To show that the capture works, machine `from`
-    /// first sends an unencrypted text to the peer port of the captured machine. The node there
-    /// must not answer.
+    /// Stops the capture and returns the captured bytes. To prove that the capture works, machine
+    /// `from` first sends a plaintext marker to the captured machine's peer port.
     ///
     /// # Panics
-    /// When there is no capture, or the node answers.
+    /// If no capture is running, or the node responds to the plaintext.
     pub fn captured(&mut self, from: u64) -> Vec<u8> {
         let (machine, file) = self
             .capture
@@ -246,19 +229,13 @@ impl NetworkMachines {
         }
     }
 
-    /// Runs a command of `curfew` on a machine to its end.
-    ///
-    /// # Panics
-    /// When it cannot be started.
+    /// Runs `curfew` on a machine and waits for it to exit.
     #[must_use]
     pub fn curfew(&self, machine: u64, arguments: &[&str]) -> Output {
         self.run(machine, binary::with_faults(), arguments)
     }
 
     /// Starts `curfew join` on a machine, with the invitation on its standard input.
-    ///
-    /// # Panics
-    /// When it cannot be started.
     pub fn join(&mut self, machine: u64, invitation: &str, flags: &str) {
         std::fs::write(self.home(machine).join("invitation"), invitation)
             .expect("the invitation is written");
@@ -274,10 +251,7 @@ impl NetworkMachines {
         );
     }
 
-    /// The members of the cluster as the node of a machine sees them.
-    ///
-    /// # Errors
-    /// The output of the command, if it is not a status.
+    /// Returns the cluster members, as reported by the node on `machine`.
     pub fn members(&self, machine: u64) -> Result<Vec<Value>, String> {
         let status = self.curfew(machine, &["cluster", "status", "--json"]);
         let said = said_by(&status);
@@ -285,22 +259,19 @@ impl NetworkMachines {
         Ok(status["members"].as_array().cloned().unwrap_or_default())
     }
 
-    /// Returns the output of the last process that [`Self::serve`] started on a machine.
+    /// Returns the output of the last process that [`Self::spawn`] started on a machine.
     #[must_use]
     pub fn log(&self, machine: u64) -> String {
         std::fs::read_to_string(self.home(machine).join("log")).unwrap_or_default()
     }
 
-    /// Copies the root API key that machine 1 has created to another machine.
-    ///
-    /// # Panics
-    /// When machine 1 has no root API key yet.
+    /// Copies the root API key from machine 1 to another machine.
     pub fn share_root_key(&self, machine: u64) {
         let key = |machine| self.home(machine).join("curfew-data/root.key");
         std::fs::copy(key(1), key(machine)).expect("machine 1 has made the key");
     }
 
-    /// Kills the programs that run on a machine.
+    /// Kills all processes spawned on a machine.
     pub fn stop(&mut self, machine: u64) {
         for (_, child) in self.running.iter_mut().filter(|(on, _)| *on == machine) {
             let _ = child.kill();
@@ -309,10 +280,7 @@ impl NetworkMachines {
         self.running.retain(|(on, _)| *on != machine);
     }
 
-    /// Unplugs the cable of a machine, or plugs it in again.
-    ///
-    /// # Panics
-    /// When that cannot be done.
+    /// Brings a machine's network link up or down.
     pub fn plug(&self, machine: u64, is_in: bool) {
         ip(&[
             "-n",
@@ -325,11 +293,7 @@ impl NetworkMachines {
         .expect("a cable can be moved");
     }
 
-    /// Stops a machine from sending to another one, or lets it send again. It can still receive
-    /// from the other one.
-    ///
-    /// # Panics
-    /// When that cannot be done.
+    /// Blocks or unblocks traffic from `machine` to `target`. The reverse direction is unaffected.
     pub fn mute(&self, machine: u64, towards: u64, is_mute: bool) {
         let verb = if is_mute { "add" } else { "del" };
         ip(&[
@@ -343,10 +307,6 @@ impl NetworkMachines {
         .expect("a route can be changed");
     }
 
-    /// Replaces the address of a machine.
-    ///
-    /// # Panics
-    /// When that cannot be done.
     pub fn renumber(&self, machine: u64, address: &str) {
         let space = self.namespace(machine);
         ip(&[
@@ -394,7 +354,7 @@ impl Drop for NetworkMachines {
     fn drop(&mut self) {
         self.end_capture();
         (1..=self.count).for_each(|machine| self.stop(machine));
-        // The cables are removed with the namespaces.
+        // Deleting a namespace also deletes its veth devices.
         for namespace in (1..=self.count)
             .map(|machine| self.namespace(machine))
             .chain([self.switch()])
@@ -404,13 +364,12 @@ impl Drop for NetworkMachines {
     }
 }
 
-/// Returns whether the captured bytes contain a string.
 #[must_use]
 pub fn holds(bytes: &[u8], text: &str) -> bool {
     bytes.windows(text.len()).any(|at| at == text.as_bytes())
 }
 
-/// The standard output and standard error of a command.
+/// Returns stdout followed by stderr.
 #[must_use]
 pub fn said_by(output: &Output) -> String {
     format!(
@@ -447,7 +406,7 @@ fn ip(arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// Makes an invitation for `uses` nodes, on machine 1.
+/// Creates an invitation on machine 1 that admits up to `uses` nodes.
 pub fn invitation(machines: &NetworkMachines, uses: u64) -> String {
     wait_until("machine 1 invites", || {
         let invited = machines.curfew(1, &["cluster", "invite", "--uses", &uses.to_string()]);
@@ -459,7 +418,7 @@ pub fn invitation(machines: &NetworkMachines, uses: u64) -> String {
     })
 }
 
-/// The ids of the voters, as the node of a machine sees them.
+/// Returns the voter IDs, as reported by the node on `machine`.
 pub fn voters(machines: &NetworkMachines, machine: u64) -> Result<Vec<u64>, String> {
     Ok(machines
         .members(machine)?
@@ -469,7 +428,7 @@ pub fn voters(machines: &NetworkMachines, machine: u64) -> Result<Vec<u64>, Stri
         .collect())
 }
 
-/// Waits until the leader reaches a node.
+/// Waits until the leader can reach `node`.
 pub fn reachable(machines: &NetworkMachines, machine: u64, node: u64) {
     wait_until(&format!("node {node} is reachable"), || {
         let members = machines.members(machine)?;
@@ -484,7 +443,6 @@ pub fn reachable(machines: &NetworkMachines, machine: u64, node: u64) {
     });
 }
 
-/// Waits until the log of a machine contains `what`.
 pub fn said(machines: &NetworkMachines, machine: u64, what: &str) {
     wait_until(&format!("machine {machine} says {what:?}"), || {
         let log = machines.log(machine);

@@ -1,8 +1,8 @@
 //! A TCP proxy that can delay, hold or drop bytes. There is one on each directed link between two
 //! nodes, and between a service and each node.
 //!
-//! A TCP stream that has lost bytes cannot continue. So the proxy breaks such a connection when the
-//! link passes bytes again.
+//! A TCP stream cannot recover from bytes that the proxy dropped, so affected connections are
+//! closed when the link heals.
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -12,49 +12,49 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// What a link does with bytes. "Up" is the direction from the node that opened the connection,
-/// "down" is the direction back to it.
+/// The fault applied to a link. Upstream is from the side that opened the connection to its target,
+/// and downstream is the reverse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkState {
     /// Forwards everything.
     Pass,
-    /// Holds everything back until the state changes.
+    /// Holds all traffic until the state changes.
     Hold,
-    /// Holds back what goes up until the state changes.
+    /// Holds upstream traffic until the state changes.
     HoldUp,
-    /// Holds back what goes down until the state changes.
+    /// Holds downstream traffic until the state changes.
     HoldDown,
-    /// Drops what goes up.
+    /// Drops upstream traffic.
     DropUp,
-    /// Drops what goes down.
+    /// Drops downstream traffic.
     DropDown,
     /// Drops everything silently, like a cut cable.
     Cut,
-    /// Forwards everything, but the first connection that sends more than this many bytes up is cut.
+    /// Cuts the first connection to send more than this many bytes upstream, and forwards
+    /// everything else.
     CutFirstAbove(usize),
-    /// Forwards everything, this many milliseconds late.
+    /// Delays all traffic by this many milliseconds.
     Delay(u64),
-    /// Limits what goes up on each connection to this many bytes per millisecond.
+    /// Limits each connection's upstream traffic to this many bytes per millisecond.
     ThrottleUp(u32),
-    /// Delays what goes down more and more: by this percentage of the time since the state was set.
-    /// So the connection is never silent, but all data is old.
+    /// Delays downstream traffic by this percentage of the time since the state was set. Data keeps
+    /// arriving but is increasingly stale.
     StretchDown(u64),
-    /// Collects what goes down for this many milliseconds, then forwards it at once, like a proxy
-    /// that buffers responses.
+    /// Buffers downstream traffic for this many milliseconds and then flushes it, like a buffering
+    /// reverse proxy.
     BufferDown(u64),
-    /// Breaks every connection.
+    /// Closes every connection.
     Reset,
 }
 
-/// The beginning of a request for a stream of the feed.
+/// The request prefix that identifies a feed connection.
 const STREAM_REQUEST: &[u8] = b"GET /v1/revocations/stream";
 
 #[derive(Debug)]
 struct ProxyState {
     state: LinkState,
-    /// The state of connections that carry a stream of the feed, if it differs.
+    /// Overrides `state` for feed connections.
     of_streams: Option<LinkState>,
-    /// When one of the two states was last changed, microseconds.
     since: u64,
     open: Vec<ProxiedConnection>,
     closed: bool,
@@ -73,17 +73,16 @@ impl ProxyState {
 struct ProxiedConnection {
     near: TcpStream,
     far: TcpStream,
-    /// Whether the connection has lost bytes.
     tainted: bool,
-    /// How many bytes have gone up under [`LinkState::CutFirstAbove`].
+    /// Bytes sent upstream while in [`LinkState::CutFirstAbove`].
     up_bytes: usize,
     carries_a_stream: bool,
-    /// Its state, if that differs from the state of newer connections.
+    /// Overrides the link's state for this connection only.
     own_state: Option<LinkState>,
     number: u64,
 }
 
-/// A proxy in front of one node, for one other node or service.
+/// A proxy for the traffic from one node or service to one node.
 #[derive(Debug)]
 pub struct ProxyLink {
     listens: SocketAddr,
@@ -91,10 +90,7 @@ pub struct ProxyLink {
 }
 
 impl ProxyLink {
-    /// Listens on `on` (port 0 means any port), and forwards to `target`, which may start later.
-    ///
-    /// # Panics
-    /// When the address cannot be bound.
+    /// Listens on `bind_address` and forwards to `target`, which does not have to be running yet.
     #[must_use]
     pub fn open(on: SocketAddr, target: SocketAddr) -> Self {
         let listener = TcpListener::bind(on)
@@ -117,13 +113,12 @@ impl ProxyLink {
         Self { listens, shared }
     }
 
-    /// The address that the other side connects to.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.listens
     }
 
-    /// Changes what happens to bytes from now on, on every connection.
+    /// Sets the state of all current and future connections.
     pub fn set(&self, state: LinkState) {
         self.change(|shared| {
             (shared.state, shared.of_streams) = (state, None);
@@ -131,7 +126,7 @@ impl ProxyLink {
         });
     }
 
-    /// Changes what happens to bytes from now on, but only on the connections that are open.
+    /// Sets the state of existing connections only.
     pub fn set_open(&self, state: LinkState) {
         self.change(|shared| {
             shared
@@ -141,8 +136,7 @@ impl ProxyLink {
         });
     }
 
-    /// Changes what happens to bytes from now on, but only on connections that carry a stream of
-    /// the feed.
+    /// Sets the state of feed connections only.
     pub fn set_streams(&self, state: LinkState) {
         self.change(|shared| shared.of_streams = Some(state));
     }
@@ -235,7 +229,7 @@ fn connect(number: u64, near: TcpStream, target: SocketAddr, shared: &Arc<Watche
             return;
         }
     }
-    // If the target refuses the connection, the link does too: `near` is dropped.
+    // If the target refuses the connection, close the client's connection too.
     let Ok(far) = TcpStream::connect_timeout(&target, Duration::from_secs(2)) else {
         return;
     };
@@ -298,8 +292,8 @@ fn pump(number: u64, way: Way, mut from: TcpStream, mut to: TcpStream, shared: &
         let handed_on = match fate(number, way, *came, bytes.len(), shared) {
             None => break,
             Some(Fate::NotYet(time)) => {
-                // New bytes get their own time of arrival. At the end of a connection, the bytes
-                // that have arrived are still forwarded.
+                // Keep reading so that new data gets an accurate arrival time. Queued data is still
+                // forwarded after EOF.
                 if !waiting.read(Some(time), &mut from, &mut buffer) {
                     crate::clock::park(time);
                 }
@@ -329,15 +323,15 @@ fn pump(number: u64, way: Way, mut from: TcpStream, mut to: TcpStream, shared: &
     });
 }
 
-/// Bytes that have arrived but were not forwarded yet, each part with its time of arrival.
+/// Chunks waiting to be forwarded, each with its arrival time.
 #[derive(Default)]
 struct DelayedBytes {
     came: VecDeque<(u64, Vec<u8>)>,
 }
 
 impl DelayedBytes {
-    /// Reads once, for at most `within` or without a time limit. Returns false at the end of the
-    /// connection.
+    /// Reads one chunk, waiting up to `timeout` if given. Returns `false` if the connection has
+    /// closed.
     fn read(&mut self, within: Option<Duration>, from: &mut TcpStream, buffer: &mut [u8]) -> bool {
         // Socket timeouts can be off by several milliseconds, which is too coarse for a delay.
         let within = within.and_then(|time| Timespec::try_from(time).ok());
@@ -359,35 +353,35 @@ impl DelayedBytes {
     }
 }
 
-/// `bytes`, and everything that the kernel has received on a connection so far. It is read before any
-/// of it is forwarded: what the receiver then causes must wait for its own time.
+/// Returns `bytes` followed by all data in the socket buffer. Draining before forwarding ensures
+/// that replies triggered by this batch are delayed separately.
 fn with_what_waits(bytes: &[u8], from: &TcpStream, buffer: &mut [u8]) -> Vec<u8> {
     use rustix::net::{RecvFlags, recv};
     let mut all = bytes.to_vec();
-    // The next normal read reports an error, or the end of the connection, again.
+    // Errors and EOF can be ignored here because the next regular read reports them.
     while let Ok((length @ 1.., _)) = recv(from, &mut *buffer, RecvFlags::DONTWAIT) {
         all.extend_from_slice(&buffer[..length]);
     }
     all
 }
 
-/// The longest time until a delayed connection checks the state of the link again.
+/// How often a delayed connection rechecks the link state.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What happens to bytes that have arrived.
+/// How to handle a received chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// They must wait for at least this time.
+    /// Wait this long, then check again.
     NotYet(Duration),
     HandOn,
-    /// They are forwarded at this many bytes per millisecond.
+    /// Forward at this many bytes per millisecond.
     Throttle(u32),
     HandOnWithTheRest,
     Swallow,
 }
 
-/// Decides about bytes that arrived at `came`. Waits while the link holds them back, and marks the
-/// connection if they are dropped. `None` means that the connection is over.
+/// Decides how to handle a chunk, blocking while the link holds traffic. Flags the connection if
+/// the chunk is dropped. Returns `None` if the connection is closed.
 fn fate(
     number: u64,
     way: Way,
@@ -430,8 +424,8 @@ fn fate(
                     Duration::from_micros(left_us).min(CHECK_INTERVAL),
                 ));
             }
-            // Wait for at most a minute at a time. `u64::MAX` means until the state changes, and a
-            // change wakes this thread.
+            // Cap the wait at a minute, because held traffic has a delay of `u64::MAX`. A state
+            // change wakes this thread early.
             let wait = Duration::from_micros(left_us.min(60_000_000));
             guard = shared
                 .1
@@ -462,7 +456,7 @@ mod tests {
         "127.0.0.1:0".parse().expect("an address")
     }
 
-    /// Starts a server that answers each byte with the next higher one, and a link in front of it.
+    /// Starts a proxy in front of a server that replies to each byte with that byte plus one.
     fn echo() -> ProxyLink {
         let server = TcpListener::bind(any()).expect("a port");
         let target = server.local_addr().expect("an address");

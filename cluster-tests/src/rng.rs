@@ -1,5 +1,4 @@
-//! Random numbers from a seed. The seed is printed first, so that `CURFEW_TEST_SEED` can repeat a
-//! run.
+//! Seeded random numbers. The seed is printed, so a run can be reproduced with `CURFEW_TEST_SEED`.
 
 /// A small random number generator (SplitMix64), good enough to choose nodes and times.
 #[derive(Debug, Clone)]
@@ -17,19 +16,17 @@ impl Rng {
         Self(seed)
     }
 
-    /// A generator with a fixed seed, which always returns the same numbers.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// A separate generator for one part of the test. The state of this generator does not change.
+    /// Derives an independent generator without advancing this one.
     #[must_use]
     pub fn branch(&self, number: u64) -> Self {
         Self(Self(self.0 ^ (number + 1).wrapping_mul(0xd134_2543_de82_ef95)).bits())
     }
 
-    /// The next 64 bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -38,17 +35,16 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `n`, which is at least 1.
+    /// Returns a number in `0..n`. `n` must not be zero.
     pub fn below(&mut self, n: u64) -> u64 {
         self.bits() % n
     }
 
-    /// True `percent` times in a hundred.
+    /// Returns `true` with the given probability, in percent.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 
-    /// Puts the elements into a random order.
     pub fn shuffle<T>(&mut self, these: &mut [T]) {
         for at in (1..these.len()).rev() {
             let other = self.below(at as u64 + 1);
@@ -56,7 +52,6 @@ impl Rng {
         }
     }
 
-    /// A random element.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         let at = self.below(from.len() as u64);
         &from[usize::try_from(at).expect("an index of a slice")]

@@ -1,19 +1,19 @@
-//! Collects the secrets that clients sent or received, and searches for them in the files that a
-//! cluster leaves behind. No secret may be in a log or a data directory.
+//! Collects the secrets that clients sent or received, and checks that none of them leak into logs
+//! or data directories.
 
 use serde_json::Value;
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A shorter text is not a secret, and may be in any file.
+/// Shorter strings are ignored because they could appear in a file by chance.
 const SECRET_MIN: usize = 16;
-/// How many bytes of a secret are looked up first.
+/// The length of the prefix by which secrets are indexed.
 const START: usize = 12;
-/// This file of a data directory only reserves disk space, so it is not searched.
+/// The ballast file only reserves disk space, so it is not scanned.
 const BALLAST: &str = "ballast";
 
-/// The secrets that the clients of a cluster have seen. Clones share them.
+/// Tracks the secrets that clients have seen. Clones share the same set.
 #[derive(Debug, Clone, Default)]
 pub struct SeenSecrets(Arc<Mutex<BTreeSet<String>>>);
 
@@ -28,8 +28,7 @@ impl SeenSecrets {
         }
     }
 
-    /// Adds the secrets of a response: session tokens, API keys, and the payloads and signatures of
-    /// JWTs.
+    /// Adds the secrets in a response: session tokens, API keys, and JWT payloads and signatures.
     pub fn learn_from(&self, answer: &Value) {
         match answer {
             Value::Object(members) => {
@@ -48,14 +47,13 @@ impl SeenSecrets {
         }
     }
 
-    /// The number of secrets.
     #[must_use]
     pub fn count(&self) -> usize {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// Searches these files and directories. Describes each file that has a secret. The description
-    /// shows only the first 6 bytes of the secret.
+    /// Scans files and directories, and returns a message for each file that contains a secret.
+    /// Messages reveal only the first 6 bytes of the secret.
     #[must_use]
     pub fn leaks(&self, places: &[PathBuf]) -> Vec<String> {
         let secrets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -80,7 +78,7 @@ fn collect(place: &Path, files: &mut Vec<PathBuf>) {
 }
 
 fn leak(needles: &SecretIndex<'_>, file: &Path) -> Option<String> {
-    // A file that was removed in the meantime has no secret.
+    // Skip files that were deleted after being listed.
     let bytes = std::fs::read(file).ok()?;
     let (secret, at) = needles.find_in(&bytes)?;
     let line_begins = bytes[..at]
@@ -98,8 +96,8 @@ fn leak(needles: &SecretIndex<'_>, file: &Path) -> Option<String> {
 
 /// The secrets, indexed by their first bytes.
 struct SecretIndex<'a> {
-    /// One bit for each value of three bytes; it is set if a secret begins with them. This check
-    /// alone rules out most positions in a file.
+    /// A bitmap of the secrets' three-byte prefixes, which quickly rules out most offsets in a
+    /// file.
     firsts: Vec<u64>,
     by_start: HashMap<[u8; START], Vec<&'a str>>,
 }

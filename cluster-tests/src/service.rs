@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use test_support::DEADLINE;
 use test_support::{Process, clean_command};
 
-/// A running program; killed when it is dropped.
+/// A running service, which is killed on drop.
 #[derive(Debug)]
 pub struct ServiceProcess {
     name: String,
@@ -27,11 +27,8 @@ pub struct ServiceProcess {
 }
 
 impl ServiceProcess {
-    /// Starts a program with the cluster's root key in `CURFEW_API_KEY`, and waits until it says
-    /// where it listens.
-    ///
-    /// # Panics
-    /// When it does not say so in time.
+    /// Starts a service with the cluster's root key in `CURFEW_API_KEY`, and waits until it prints
+    /// its listen address.
     #[track_caller]
     #[must_use]
     pub fn start(
@@ -67,16 +64,11 @@ impl ServiceProcess {
         }
     }
 
-    /// Returns the address that the service listens on.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Sends a GET request.
-    ///
-    /// # Panics
-    /// If the service does not respond.
     #[track_caller]
     #[must_use]
     pub fn get(&self, path: &str, headers: &[(&str, &str)]) -> HttpAnswer {
@@ -87,10 +79,6 @@ impl ServiceProcess {
         self.reply(request.call())
     }
 
-    /// Sends a POST request with a JSON body.
-    ///
-    /// # Panics
-    /// If the service does not respond.
     #[track_caller]
     #[must_use]
     pub fn post(&self, path: &str, body: &Value) -> HttpAnswer {
@@ -108,7 +96,7 @@ impl ServiceProcess {
         })
     }
 
-    /// Repeats `ask` until the reply has this verdict.
+    /// Repeats `request` until the response matches `verdict`, such as `401 session_revoked`.
     #[track_caller]
     pub fn wait(&self, verdict: &str, mut ask: impl FnMut(&Self) -> HttpAnswer) -> HttpAnswer {
         crate::facts::wait_until(&format!("{} answers {verdict}", self.name), || {
@@ -132,7 +120,7 @@ impl ServiceProcess {
         self.process.signal(Signal::STOP);
     }
 
-    /// Lets a paused program continue.
+    /// Resumes the process with SIGCONT.
     pub fn resume(&self) {
         self.process.signal(Signal::CONT);
     }

@@ -5,7 +5,6 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 use test_support::DEADLINE;
 
-/// One event of the stream.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SseEvent {
     pub(crate) id: Option<String>,
@@ -13,15 +12,14 @@ pub(crate) struct SseEvent {
     pub(crate) data: String,
 }
 
-/// An open stream of events.
 #[derive(Debug)]
 pub(crate) struct EventStream {
     lines: BufReader<ChunkedBody>,
 }
 
 impl EventStream {
-    /// Requests `target`, and reads the head of the response. Also returns the socket, so that
-    /// another thread can close it.
+    /// Requests `target` and reads the response headers. Also returns the socket, so that another
+    /// thread can close it.
     pub(crate) fn open(
         to: SocketAddr,
         target: &str,
@@ -32,7 +30,7 @@ impl EventStream {
         Self::open_on(socket, target, key, last_event_id)
     }
 
-    /// As `open`, on a socket that is connected.
+    /// Like `open`, but uses an already connected socket.
     pub(crate) fn open_on(
         mut socket: TcpStream,
         target: &str,
@@ -62,7 +60,7 @@ impl EventStream {
         ))
     }
 
-    /// The next event, or `None` at the end of the stream. Skips comments and `retry`.
+    /// Returns the next event, or `None` at EOF. Skips comments and `retry` fields.
     pub(crate) fn next(&mut self) -> Result<Option<SseEvent>> {
         next_event(&mut self.lines)
     }
@@ -93,8 +91,8 @@ fn next_event(lines: &mut impl BufRead) -> Result<Option<SseEvent>> {
     }
 }
 
-/// Reads the head of the response. Returns whether the body is chunked, or an error if the status
-/// is not 200.
+/// Reads the response headers. Returns whether the body is chunked, or an error if the status is
+/// not 200.
 fn read_head(from: &mut impl BufRead) -> Result<bool> {
     let mut status = String::new();
     from.read_line(&mut status)?;
@@ -120,7 +118,7 @@ fn read_head(from: &mut impl BufRead) -> Result<bool> {
     }
 }
 
-/// Reads the body without its chunk headers.
+/// A body reader that decodes chunked transfer encoding.
 #[derive(Debug)]
 struct ChunkedBody {
     from: BufReader<TcpStream>,

@@ -1,5 +1,5 @@
-//! A client that uses the same sessions through the `redis` listener and through HTTP, and records
-//! what it saw in the history.
+//! A client that accesses stored sessions over both Redis and HTTP, and records the results in the
+//! history.
 
 use crate::client::{NoAnswer, RecordingClient, StartedSession};
 use crate::clock::now_us;
@@ -10,37 +10,35 @@ use serde_json::{Value, json};
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The keys of stored sessions begin like this.
 const PREFIX: &str = "sess:";
-/// The recorded code of a command that was not sent, because no connection could be made.
+/// The error code recorded when a command was not sent because connecting failed.
 const NOT_SENT: &str = "not_sent";
 
-/// A number that no other key and no other save of this process has.
+/// Returns an ID that is unique within this process.
 fn unique() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1
 }
 
-/// A new key for a session.
 #[must_use]
 pub fn new_key() -> String {
     format!("{PREFIX}GzQoI0jwT5yQ2bLkXv7nPd{:010}", unique())
 }
 
-/// What Express stores for a user who has logged in. `save` tells one value from another.
+/// Builds the value that Express stores for a logged-in user. `save_id` makes the value unique.
 #[must_use]
 pub fn login_value(user: &str, save: u64) -> Value {
     let cookie = json!({"originalMaxAge": null, "httpOnly": true, "path": "/"});
     json!({"cookie": cookie, "passport": {"user": user}, "save": save})
 }
 
-/// Whether the `redis` listener can reach the session.
+/// Returns whether the session is accessible through the `redis` listener.
 #[must_use]
 pub fn is_stored(session: &StartedSession) -> bool {
     session.token.starts_with(PREFIX)
 }
 
-/// Keeps one connection to each node, as the pool of an application does.
+/// A client that keeps one connection per node, like an application's connection pool.
 #[derive(Debug)]
 pub struct StoredClient<'a> {
     cluster: &'a TestCluster,
@@ -49,7 +47,7 @@ pub struct StoredClient<'a> {
 }
 
 impl<'a> StoredClient<'a> {
-    /// A client with its name in the history.
+    /// Creates a client whose operations are recorded under `name`.
     #[must_use]
     pub fn new(cluster: &'a TestCluster, name: &str) -> Self {
         Self {
@@ -59,8 +57,8 @@ impl<'a> StoredClient<'a> {
         }
     }
 
-    /// Starts a session with `SET`, and exchanges its key for its id and a JWT. `None` if either fails.
-    /// The log index of the start stays unknown.
+    /// Starts a session with `SET`, then exchanges its key for a session ID and a JWT. Returns
+    /// `None` if either step fails. The session's log index is unknown.
     pub fn start(&mut self, node: u64, user: &str) -> Option<StartedSession> {
         let (token, save, t0) = (new_key(), unique(), now_us());
         self.cluster.recorder().secrets.learn(&token);
@@ -135,7 +133,8 @@ impl<'a> StoredClient<'a> {
                 self.note_value(node, session, t0, &value);
                 (OperationOutcome::Accepted, true)
             }
-            // The response has no reason. This code makes the checker require a revocation.
+            // A nil reply gives no reason. Record it as revoked, so that the checker requires a
+            // matching revocation.
             Ok(RedisAnswer::Value(None)) => (refused("session_revoked"), true),
             Ok(other) => panic!("GET was answered with {other:?}"),
             Err(ending) => (ending, false),
@@ -158,7 +157,7 @@ impl<'a> StoredClient<'a> {
         }
     }
 
-    /// Ends the session with `DEL`.
+    /// Revokes the session with `DEL`.
     pub fn del(&mut self, node: u64, session: &StartedSession) {
         let t0 = now_us();
         let ending = written(self.command(node, &["DEL", &session.token]));
@@ -167,9 +166,11 @@ impl<'a> StoredClient<'a> {
             .note(node, Operation::RevokeSession { session }, t0, ending);
     }
 
-    /// `LOADING` means not done. A connection that closes leaves the outcome unknown.
+    /// Sends a command. A `LOADING` error means that it was not applied; a closed connection leaves
+    /// the outcome unknown.
     fn command(&mut self, node: u64, words: &[&str]) -> Result<RedisAnswer, OperationOutcome> {
-        // As a pool does. Otherwise a node that has stopped long ago would cause an unknown outcome.
+        // Discard closed connections first, or a node that stopped long ago would cause an unknown
+        // outcome.
         self.connections.retain(|_, it| !it.is_closed());
         let connection = match self.connections.entry(node) {
             Entry::Occupied(known) => known.into_mut(),

@@ -1,5 +1,4 @@
-//! A minimal verifier without a network connection. It gets a JWKS, and checks the signatures of
-//! JWTs.
+//! A minimal offline verifier that checks JWT signatures against a JWKS.
 
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
 use base64::Engine as _;
@@ -15,10 +14,7 @@ pub struct JwksVerifier {
 }
 
 impl JwksVerifier {
-    /// Reads a JWKS.
-    ///
-    /// # Panics
-    /// When the value is not a JWKS with only ES256 keys.
+    /// Parses a JWKS, which must contain only ES256 keys.
     #[must_use]
     pub fn from_jwks(jwks: &Value) -> Self {
         let member = |key: &Value, name: &str| {
@@ -42,16 +38,12 @@ impl JwksVerifier {
         }
     }
 
-    /// The `kid` of each key.
     #[must_use]
     pub fn kids(&self) -> Vec<&str> {
         self.keys.keys().map(String::as_str).collect()
     }
 
-    /// Checks only the signature of a JWT.
-    ///
-    /// # Errors
-    /// Why the JWT is refused.
+    /// Verifies a JWT's signature without validating its claims.
     pub fn check(&self, jwt: &str) -> Result<(), String> {
         let kid = kid_of(jwt);
         let key = self
@@ -68,10 +60,7 @@ impl JwksVerifier {
     }
 }
 
-/// The `kid` in the header of a JWT.
-///
-/// # Panics
-/// When the text is not a JWT.
+/// Returns the `kid` from a JWT's header.
 #[must_use]
 pub fn kid_of(jwt: &str) -> String {
     let header = jwt

@@ -11,12 +11,9 @@ pub const NOT_APPLIED: [&str; 3] = ["no_leader", "node_stale", "overloaded"];
 /// Header names and values.
 pub type Headers<'a> = &'a [(&'a str, &'a str)];
 
-/// A response.
 #[derive(Debug, Clone)]
 pub struct HttpResponse {
-    /// The HTTP status.
     pub status: u16,
-    /// The body as text.
     pub text: String,
     /// The body as JSON, or null if it is not JSON.
     pub body: Value,
@@ -40,26 +37,26 @@ impl HttpResponse {
         }
     }
 
-    /// The value of a header. The name must be lowercase.
+    /// Returns a header value. `name` must be lowercase.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         let header = self.headers.iter().find(|(known, _)| known == name);
         header.map(|(_, value)| value.as_str())
     }
 
-    /// The `code` of the problem document, or an empty string.
+    /// Returns the problem document's `code`, or an empty string.
     #[must_use]
     pub fn problem(&self) -> &str {
         self.body["code"].as_str().unwrap_or_default()
     }
 
-    /// The `detail` of the problem document, or an empty string.
+    /// Returns the problem document's `detail`, or an empty string.
     #[must_use]
     pub fn detail(&self) -> &str {
         self.body["detail"].as_str().unwrap_or_default()
     }
 
-    /// The `code` of the problem document, or `status_<status>` without one.
+    /// Returns the problem document's `code`, falling back to `status_<status>`.
     #[must_use]
     pub fn code(&self) -> String {
         match self.problem() {
@@ -68,14 +65,14 @@ impl HttpResponse {
         }
     }
 
-    /// The status and the problem code, if any: `401 session_revoked` or `200`.
+    /// Formats the status and any problem code, such as `401 session_revoked` or `200`.
     #[must_use]
     pub fn verdict(&self) -> String {
         let verdict = format!("{} {}", self.status, self.problem());
         verdict.trim_end().to_owned()
     }
 
-    /// The log index of the position in the `Curfew-Position` header or in the body.
+    /// Returns the log index from the `Curfew-Position` header or the body's `position` field.
     #[must_use]
     pub fn index(&self) -> Option<u64> {
         let position = self.position.as_deref();
@@ -83,7 +80,7 @@ impl HttpResponse {
         position.rsplit_once('.')?.1.parse().ok()
     }
 
-    /// The string at a JSON pointer into the body. Panics if there is none.
+    /// Returns the string at a JSON pointer in the body. Panics if there is none.
     #[must_use]
     #[track_caller]
     pub fn text_of(&self, pointer: &str) -> String {
@@ -101,7 +98,7 @@ impl HttpResponse {
     }
 }
 
-/// Sends a request on a new connection, and repeats it while the node reports [`NOT_APPLIED`].
+/// Sends a request on a new connection, retrying on [`NOT_APPLIED_CODES`].
 #[track_caller]
 pub fn send(
     to: SocketAddr,
@@ -113,7 +110,7 @@ pub fn send(
     retry_not_applied(|| send_once(to, method, target, headers, body))
 }
 
-/// Repeats a request while the node reports [`NOT_APPLIED`].
+/// Retries a request while it fails with one of [`NOT_APPLIED_CODES`].
 #[track_caller]
 pub fn retry_not_applied(mut request: impl FnMut() -> HttpResponse) -> HttpResponse {
     wait_until("the node accepts the request", || match request() {
@@ -122,7 +119,7 @@ pub fn retry_not_applied(mut request: impl FnMut() -> HttpResponse) -> HttpRespo
     })
 }
 
-/// Like [`send`], but returns the first response.
+/// Like [`send`], but does not retry.
 #[track_caller]
 pub fn send_once(
     to: SocketAddr,
@@ -140,8 +137,7 @@ pub fn send_once(
     send_raw(to, &encode(method, target, &all, body))
 }
 
-/// Sends these bytes on a new connection. Everything between the response head and the end of the
-/// connection counts as the body.
+/// Sends raw bytes on a new connection, and reads the response body until EOF.
 #[track_caller]
 pub fn send_raw(to: SocketAddr, bytes: &[u8]) -> HttpResponse {
     let mut socket = connect(to).expect("the server listens");
@@ -185,7 +181,7 @@ pub fn read_head(reader: &mut impl BufRead) -> io::Result<HttpResponse> {
     Ok(HttpResponse::new(status, headers.collect(), b""))
 }
 
-/// A keep-alive connection. It never repeats a request.
+/// A keep-alive connection that never retries requests.
 #[derive(Debug)]
 pub struct HttpConnection<S = TcpStream>(BufReader<S>);
 
@@ -203,7 +199,6 @@ impl<S: Read + Write> HttpConnection<S> {
         Self(BufReader::new(stream))
     }
 
-    /// Sends a request and reads its response.
     pub fn request(&mut self, method: &str, target: &str, body: &[u8]) -> io::Result<HttpResponse> {
         let request = encode(method, target, &[("Host", "x")], body);
         self.send_raw(&request)?;
@@ -215,7 +210,6 @@ impl<S: Read + Write> HttpConnection<S> {
         self.0.get_mut().write_all(request)
     }
 
-    /// The underlying stream.
     pub fn stream(&self) -> &S {
         self.0.get_ref()
     }

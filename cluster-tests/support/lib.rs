@@ -1,4 +1,4 @@
-//! Helpers that the tests of all crates share.
+//! Test helpers shared by all crates.
 
 pub mod http;
 mod ports;

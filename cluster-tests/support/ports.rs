@@ -1,4 +1,4 @@
-//! Ports that stay free until a test's program listens on them, and while that program restarts.
+//! Allocates ports that stay free until the process under test binds them, and across its restarts.
 //!
 //! A port from `bind(0)` does not stay free. The kernel may give it to the next socket, and a process
 //! that another thread has just forked keeps a copy of the listener.
@@ -9,20 +9,17 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::ops::Range;
 use std::sync::Mutex;
 
-/// Below the ports that the kernel hands out. Redis Cluster adds 10,000 for its bus.
+/// Stays below the ephemeral port range, even after Redis Cluster adds 10,000 for its bus port.
 const PORTS: Range<u16> = 12_000..22_000;
 const BLOCK: u16 = 100;
 
-/// An address on loopback that no other test gets, and on which nobody listens.
+/// Returns an unused loopback address that no other test will receive.
 #[must_use]
 pub fn free_address() -> SocketAddr {
     loopback(free_ports(1))
 }
 
-/// The first of `count` free ports in a row.
-///
-/// # Panics
-/// When all ports are taken.
+/// Reserves `count` consecutive ports and returns the first.
 #[must_use]
 pub fn free_ports(count: u16) -> u16 {
     static UNUSED: Mutex<Range<u16>> = Mutex::new(0..0);
@@ -48,7 +45,8 @@ pub fn connect(to: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A UDP socket on the first port of a block tells other test programs that the block is taken.
+/// Reserves a block of ports. A UDP socket bound to its first port acts as a lock across test
+/// processes.
 fn reserve_block() -> Range<u16> {
     let mut blocks = PORTS.step_by(BLOCK.into());
     let first = blocks.find(|port| {

@@ -1,4 +1,4 @@
-//! Starts programs, captures their output, signals them, and kills them at the end of a test.
+//! Spawns child processes, captures their output, signals them, and kills them when a test ends.
 
 use crate::{try_until, wait_until};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A command that inherits none of the developer's Curfew, Redis, or AWS settings.
+/// Builds a command that inherits none of the developer's Curfew, Redis, or AWS settings.
 pub fn clean_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
@@ -33,7 +33,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a program and captures its output in temporary files.
+    /// Spawns a process and captures its output in temporary files.
     #[track_caller]
     pub fn spawn(command: &mut Command) -> Self {
         let [stdout, stderr] = [(); 2].map(|()| tempfile::tempfile().expect("a temporary file"));
@@ -43,14 +43,13 @@ impl Process {
         }
     }
 
-    /// Starts a program and appends both of its output streams to `log`.
+    /// Spawns a process and appends its stdout and stderr to `log`.
     pub fn spawn_with_log(command: &mut Command, log: &Path) -> io::Result<Self> {
         let mut options = File::options();
         let log = options.create(true).read(true).append(true).open(log)?;
         Self::spawn_into(command, log.try_clone()?, log)
     }
 
-    /// The process ID.
     pub fn id(&self) -> u32 {
         self.child().id()
     }
@@ -70,12 +69,11 @@ impl Process {
         }
     }
 
-    /// The exit status, or `None` while the process runs.
+    /// Returns the exit status, or `None` if the process is still running.
     pub fn exit_status(&self) -> Option<ExitStatus> {
         self.child().try_wait().expect("a child can be waited for")
     }
 
-    /// Waits until the process exits.
     #[track_caller]
     pub fn wait(&self) -> ExitStatus {
         wait_until("the process exits", || self.exit_status())
@@ -95,12 +93,12 @@ impl Process {
         child.wait().ok()
     }
 
-    /// The complete lines of standard output so far.
+    /// Returns the complete lines written to stdout so far.
     pub fn stdout(&self) -> String {
         read_lines(&self.stdout)
     }
 
-    /// The complete lines of standard error so far.
+    /// Returns the complete lines written to stderr so far.
     pub fn stderr(&self) -> String {
         read_lines(&self.stderr)
     }
@@ -157,7 +155,7 @@ impl Drop for Process {
     }
 }
 
-/// Reads by offset, because the child shares the file position.
+/// Reads all complete lines without seeking, because the child shares the file position.
 fn read_lines(file: &File) -> String {
     let length = file.metadata().expect("an open file").len();
     let mut bytes = vec![0; usize::try_from(length).expect("the output fits in memory")];

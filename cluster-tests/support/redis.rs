@@ -1,8 +1,8 @@
 //! A Redis protocol client.
 //!
 //! Fault tests use the methods that return `io::Result` and parsed replies. Protocol tests use
-//! [`RedisClient::call`] and its relatives, which panic on a broken connection and return the bytes
-//! of the reply.
+//! methods such as [`RedisClient::call`], which panic on a broken connection and return the raw
+//! reply.
 
 use crate::{connect, wait_until};
 use rustix::io::Errno;
@@ -11,18 +11,16 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// When a fault test gives up on a paused or partitioned node. A running node replies within two
+/// How long fault tests wait for a paused or partitioned node. A running node replies within two
 /// seconds.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A parsed reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RedisReply {
     /// A simple string, such as `OK`.
     Word(String),
     /// An error, without the minus sign.
     Error(String),
-    /// An integer.
     Number(i64),
     /// A bulk string, or `None` for nil.
     Value(Option<Vec<u8>>),
@@ -31,7 +29,7 @@ pub enum RedisReply {
 }
 
 impl RedisReply {
-    /// The content without its framing. List items are separated by spaces, and nil is empty.
+    /// Returns the content without framing. Array items are separated by spaces, and nil is empty.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -46,7 +44,6 @@ impl RedisReply {
     }
 }
 
-/// One connection.
 #[derive(Debug)]
 pub struct RedisClient(BufReader<TcpStream>);
 
@@ -67,7 +64,7 @@ impl RedisClient {
         client
     }
 
-    /// Connects and logs in to a node that may be down, and gives up on each reply after ten seconds.
+    /// Connects and logs in to a node that may be down. Each read times out after ten seconds.
     pub fn connect(at: SocketAddr, key: &str) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&at, FAULT_TIMEOUT)?;
         stream.set_read_timeout(Some(FAULT_TIMEOUT))?;
@@ -85,7 +82,7 @@ impl RedisClient {
         self.answer()
     }
 
-    /// Like [`Self::ask`], but repeats the command while the node reports that it was not applied.
+    /// Like [`Self::request`], but retries while the node reports that the command was not applied.
     #[track_caller]
     pub fn ask_until_applied(&mut self, words: &[&str]) -> RedisReply {
         self.ask_with_retry(words).0
@@ -96,12 +93,11 @@ impl RedisClient {
         self.0.get_mut().write_all(&encode(words))
     }
 
-    /// Reads the next reply.
     pub fn answer(&mut self) -> io::Result<RedisReply> {
         self.read_reply(&mut Vec::new())
     }
 
-    /// The value of a key. An error reply becomes an `Err`.
+    /// Returns the value of a key. An error reply becomes an `Err`.
     pub fn get(&mut self, key: &str) -> io::Result<Option<String>> {
         match self.ask(&["GET", key])? {
             RedisReply::Value(None) => Ok(None),
@@ -110,26 +106,25 @@ impl RedisClient {
         }
     }
 
-    /// Like [`Self::ask_until_applied`], but returns the reply as it was sent.
+    /// Like [`Self::request_with_retry`], but returns the raw reply.
     #[track_caller]
     pub fn call(&mut self, words: &[&str]) -> String {
         self.ask_with_retry(words).1
     }
 
-    /// Like [`Self::call`], for a command whose words contain no spaces.
+    /// Like [`Self::call`], but splits `command` into arguments at spaces.
     #[track_caller]
     pub fn say(&mut self, command: &str) -> String {
         self.call(&command.split(' ').collect::<Vec<_>>())
     }
 
-    /// Sends arbitrary bytes.
     #[track_caller]
     pub fn send_raw(&mut self, bytes: &[u8]) {
         let sent = self.0.get_mut().write_all(bytes);
         sent.expect("the connection is open");
     }
 
-    /// Reads the next reply as it was sent.
+    /// Reads the next reply in wire format.
     #[track_caller]
     pub fn read_raw(&mut self) -> String {
         self.read_both().1
@@ -146,7 +141,7 @@ impl RedisClient {
         self.0.get_ref().shutdown(Shutdown::Write)
     }
 
-    /// Whether the server has closed this idle connection. Does not block.
+    /// Returns whether the server has closed this idle connection, without blocking.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         let flags = RecvFlags::PEEK | RecvFlags::DONTWAIT;
@@ -159,7 +154,7 @@ impl RedisClient {
         wait_until(&format!("the node accepts {}", words[0]), || {
             self.send_raw(&encode(words));
             match self.read_both() {
-                // A failed `EXEC` discards the transaction, so it cannot be repeated on its own.
+                // A failed `EXEC` discards the transaction, so it cannot be retried on its own.
                 (_, raw) if raw.starts_with("-LOADING") && words[0] != "EXEC" => Err(raw),
                 reply => Ok(reply),
             }

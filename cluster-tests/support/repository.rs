@@ -1,17 +1,16 @@
-//! The files of this repository, for tests of the documentation.
+//! Lists the repository's files for documentation tests.
 
 use std::path::{Path, PathBuf};
 
 /// Directories that contain build output or downloads.
 const GENERATED: &[&str] = &["target", "node_modules", "dist", "build", "venv"];
 
-/// The root directory.
 #[must_use]
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The path of every file, relative to [`root`], except hidden and generated ones.
+/// Returns all file paths relative to [`root`], except hidden and generated ones.
 #[must_use]
 pub fn files() -> Vec<String> {
     let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
@@ -30,7 +29,7 @@ pub fn files() -> Vec<String> {
     files
 }
 
-/// The path of every documentation page, relative to [`root`].
+/// Returns the paths of all documentation pages, relative to [`root`].
 #[must_use]
 pub fn pages() -> Vec<String> {
     let is_page =

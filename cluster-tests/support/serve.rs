@@ -10,13 +10,9 @@ use std::process::Command;
 #[derive(Debug)]
 pub struct ServeProcess {
     process: Process,
-    /// The address of the `api` listener.
     pub api: SocketAddr,
-    /// The address of the `admin` listener.
     pub admin: SocketAddr,
-    /// The address of the `peer` listener.
     pub peer: SocketAddr,
-    /// The data directory.
     pub data_dir: PathBuf,
 }
 
@@ -46,7 +42,7 @@ impl ServeProcess {
         }
     }
 
-    /// The root API key in the data directory.
+    /// Reads the root API key from the data directory.
     #[track_caller]
     pub fn root_key(&self) -> String {
         let key = std::fs::read_to_string(self.data_dir.join("root.key"));

@@ -1,8 +1,8 @@
-//! The one way for a test to say that it cannot run on this machine.
+//! Skips tests that cannot run on this machine.
 //!
-//! A skip prints a line that begins with `SKIPPED`, also without `--nocapture`. With
-//! `CURFEW_FORBID_SKIPS=1`, as in CI, it fails the test. The scripts and the tests of the packages
-//! in `clients/` obey the same variable.
+//! A skip prints a line that starts with `SKIPPED`, even without `--nocapture`. With
+//! `CURFEW_FORBID_SKIPS=1`, as in CI, it fails the test instead. The scripts and the tests in
+//! `clients/` honor the same variable.
 
 use std::io::{ErrorKind, Write as _};
 use std::panic::Location;
@@ -11,10 +11,10 @@ use std::process::Command;
 
 const FORBID: &str = "CURFEW_FORBID_SKIPS";
 
-/// Says that the running test, or a part of it, does not run. `why` names what is missing.
+/// Reports that all or part of the current test is skipped.
 ///
 /// # Panics
-/// When skips are forbidden.
+/// If skips are forbidden.
 #[track_caller]
 pub fn skip(why: &str) {
     assert!(
@@ -36,7 +36,6 @@ pub fn skip_unless_installed(programs: &[&str]) -> bool {
     true
 }
 
-/// Whether a skip counts as a failure.
 #[must_use]
 pub fn is_forbidden() -> bool {
     std::env::var_os(FORBID).is_some_and(|value| !value.is_empty())
@@ -74,7 +73,7 @@ fn announce(why: &str) {
     let (thread, place) = (std::thread::current(), Location::caller());
     let test = thread.name().unwrap_or("a test");
     let line = format!("SKIPPED {test} ({}): {why}\n", place.file());
-    // Not by `eprintln!`: the test runner hides that text if the test passes.
+    // Avoid `eprintln!`, whose output the test runner hides when the test passes.
     std::io::stderr()
         .write_all(line.as_bytes())
         .expect("a skip can be announced");
@@ -84,7 +83,7 @@ fn announce(why: &str) {
 mod tests {
     use super::*;
 
-    /// The test runs itself again, and skips there.
+    /// Reruns the test binary as a child process, which performs the skip.
     #[test]
     fn skip_is_visible_and_can_be_forbidden() {
         const SKIPS: &str = "CURFEW_TEST_SKIPS";

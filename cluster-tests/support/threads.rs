@@ -2,7 +2,7 @@
 
 const THREADS: usize = 8;
 
-/// Calls `act` for each number below `count`, several at a time. Returns the results in order.
+/// Calls `task` for each index in `0..count` on several threads, and returns the results in order.
 pub fn concurrently<T: Send>(count: usize, act: impl Fn(usize) -> T + Sync) -> Vec<T> {
     let (act, share) = (&act, count.div_ceil(THREADS).max(1));
     std::thread::scope(|scope| {

@@ -14,7 +14,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// The result of one check: `true`, `Some`, or `Ok` ends the wait.
 pub trait Condition {
-    /// What the wait returns.
+    /// The value returned once the condition is met.
     type Value;
 
     /// Returns the value, or a description of why the condition is not met.
@@ -48,7 +48,7 @@ impl<T, E: Debug> Condition for Result<T, E> {
 /// Calls `check` until its condition is met.
 ///
 /// # Panics
-/// After [`DEADLINE`], with `what` and the result of the last check.
+/// If the condition is not met within [`DEADLINE`].
 #[track_caller]
 pub fn wait_until<C: Condition>(what: &str, mut check: impl FnMut() -> C) -> C::Value {
     match try_until(|| check().into_result()) {
@@ -57,19 +57,16 @@ pub fn wait_until<C: Condition>(what: &str, mut check: impl FnMut() -> C) -> C::
     }
 }
 
-/// Calls `attempt` until it succeeds. The pause grows with the time already spent, so short waits
-/// end promptly and long waits use little CPU.
+/// Calls `attempt` until it succeeds. The polling interval grows with the elapsed time, so short
+/// waits end promptly and long waits use little CPU.
 ///
 /// # Errors
-/// The last error, after [`DEADLINE`].
+/// Returns the last error once [`DEADLINE`] has elapsed.
 pub fn try_until<T, E>(attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     try_within(DEADLINE, attempt)
 }
 
-/// Like [`try_until`], with a different time limit.
-///
-/// # Errors
-/// The last error, after `limit`.
+/// Like [`retry_until_ok`], with a custom timeout.
 pub fn try_within<T, E>(
     limit: Duration,
     mut attempt: impl FnMut() -> Result<T, E>,

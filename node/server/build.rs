@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// Names the commit where there is no repository, as in an archive of the source.
+/// Supplies the commit hash when building outside a repository, such as from a source archive.
 const COMMIT: &str = "CURFEW_COMMIT";
 
 fn main() {
@@ -18,9 +18,10 @@ fn main() {
 }
 
 fn checked_out() -> Option<String> {
-    // An unpacked archive may lie inside the repository of another project.
+    // An unpacked source archive may be inside another project's repository.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
-    // Git appends to this file whenever HEAD moves. Cargo would rebuild at each call if it were missing.
+    // Git appends to the reflog whenever HEAD moves. Watching a missing file would make Cargo
+    // rebuild every time.
     let moves = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
     let watched = match std::fs::exists(&moves) {
         Ok(true) => moves,

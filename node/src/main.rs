@@ -4,8 +4,8 @@
 
 use std::process::ExitCode;
 
-/// A request makes dozens of small allocations and frees them on the same thread. mimalloc is fast
-/// at that.
+/// mimalloc is fast for our workload, where each request makes dozens of small allocations and
+/// frees them on the same thread.
 #[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -113,8 +113,8 @@ fn median(mut figures: Vec<f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-/// How often `work` is done in a second of CPU time by each of `threads` threads at once. `work`
-/// gets the number of its thread, and how often to do it.
+/// Runs `work` on `threads` threads and returns the slowest thread's iterations per CPU second.
+/// `work` receives the thread index and the iteration count.
 fn rate(threads: usize, times: u64, work: impl Fn(usize, u64) + Sync) -> f64 {
     let start = Barrier::new(threads);
     let took_us: Vec<u64> = std::thread::scope(|scope| {
@@ -137,16 +137,14 @@ fn rate(threads: usize, times: u64, work: impl Fn(usize, u64) + Sync) -> f64 {
     times as f64 * 1e6 / slowest_us as f64
 }
 
-/// The CPU time of this thread so far, microseconds. On a shared machine, a wall clock would also
-/// measure the others.
+/// Returns this thread's CPU time, which, unlike wall time, excludes other load on the machine.
 fn cpu_us() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     time.tv_sec.unsigned_abs() * 1_000_000 + time.tv_nsec.unsigned_abs() / 1_000
 }
 
-/// Measures cached JWTs, 1,000 for each thread, in turn. There are three cases: without
-/// revocations, with many, and with many and a new one before each turn, so that each JWT is looked
-/// up again each time.
+/// Measures cached JWTs in three cases: with no revocations, with many, and with many plus a
+/// revocation before each pass, which forces every JWT to be looked up again.
 fn seen(options: &Options, threads: usize) -> Vec<Value> {
     const EACH: usize = 1_000;
     let signer = Signer::new("ES256", "k1");
@@ -198,8 +196,8 @@ fn seen(options: &Options, threads: usize) -> Vec<Value> {
         .collect()
 }
 
-/// Compares new JWTs with the bare check of their signatures. For the latter, the key is parsed and
-/// the signature decoded beforehand. The cache is full, as in a service that has run for a while.
+/// Compares verifying uncached JWTs with a bare signature check, whose key and signature are
+/// decoded in advance. The cache starts full, as in a long-running service.
 fn new(options: &Options, threads: usize, alg: &str) -> Value {
     const SEEN_MAX: usize = 16_384;
     let (signer, times) = (Signer::new(alg, "k1"), (options.millis * 15).max(10));
@@ -268,7 +266,7 @@ fn public_key(signer: &Signer) -> ParsedPublicKey {
     ParsedPublicKey::new(alg, key).expect("a key")
 }
 
-/// By how many bytes the process grows for each of `count` stored revocations.
+/// Measures the resident memory used per stored revocation.
 fn bytes(count: u64) -> Value {
     let core = core(&Signer::new("ES256", "k1"), 0);
     let before = resident_bytes();
@@ -280,7 +278,7 @@ fn bytes(count: u64) -> Value {
     json!({"case": "memory", "revocations": count, "resident_bytes_each": (each * 10.0).round() / 10.0})
 }
 
-/// The resident memory of the process, bytes; 0 without /proc.
+/// Returns the resident set size, or 0 if `/proc` is unavailable.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     statm

@@ -16,7 +16,7 @@ async fn me(verified: Verified) -> String {
     format!("you are {}\n", verified.claims().user_id)
 }
 
-/// Behind `optional`: requests without a JWT get here too.
+/// This route uses `optional`, so it also receives requests without a JWT.
 async fn hello(verified: Option<Verified>) -> String {
     format!(
         "hello {}\n",

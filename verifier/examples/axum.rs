@@ -19,7 +19,7 @@ async fn me(Extension(verified): Extension<Verified>) -> String {
     format!("you are {}\n", verified.claims().user_id)
 }
 
-/// Behind `optional`: requests without a JWT get here too.
+/// This route uses `optional`, so it also receives requests without a JWT.
 async fn hello(verified: Option<Extension<Verified>>) -> String {
     format!(
         "hello {}\n",

@@ -28,11 +28,11 @@ use curfew_verifier::middleware::tower::VerifyLayer;
 use curfew_verifier::{Reason, Refused, Verified, Verifier};
 use std::time::{Duration, SystemTime};
 
-/// Like HTTP status 401.
+/// The close code that corresponds to HTTP 401.
 const SESSION_ENDED: u16 = 4401;
-/// Like HTTP status 400.
+/// The close code that corresponds to HTTP 400.
 const NO_GOOD_JWT: u16 = 4400;
-/// The registered code for "try again later": the service would learn of no revocation now.
+/// The standard close code, sent when the service cannot watch for revocations.
 const TRY_AGAIN_LATER: u16 = 1013;
 
 async fn open(
@@ -46,8 +46,8 @@ async fn open(
 async fn talk(mut socket: WebSocket, verifier: Verifier, mut verified: Verified) {
     let mut watch = verifier.watch(&verified);
     let (code, reason) = loop {
-        // `select!` covers the whole turn, including the echo. So a client that reads nothing
-        // cannot keep its connection open.
+        // The echo is also sent inside `select!`, so a client cannot keep its connection open by
+        // not reading.
         let turn = tokio::select! {
             ended = watch.ended() => break received(ended.reason),
             () = life_of(&verified) => break (SESSION_ENDED, "token_expired".to_owned()),
@@ -64,7 +64,7 @@ async fn talk(mut socket: WebSocket, verifier: Verifier, mut verified: Verified)
             Turn::Gone => return,
         }
     };
-    // A client that has gone away or reads nothing does not get this message.
+    // The close frame is best effort, because the client may have stopped reading.
     close(
         socket,
         CloseFrame {
@@ -82,7 +82,6 @@ enum Turn {
     Gone,
 }
 
-/// Processes one message.
 async fn turn(socket: &mut WebSocket, verifier: &Verifier, verified: &Verified) -> Turn {
     match socket.recv().await {
         Some(Ok(Message::Text(jwt))) => match renewed(verifier, verified, &jwt).await {
@@ -115,7 +114,7 @@ fn received(reason: Reason) -> (u16, String) {
         Reason::Session | Reason::User | Reason::All | Reason::AnotherCluster => {
             (SESSION_ENDED, "session_revoked")
         }
-        // The session continues, so the client may come back at once with a fresh JWT.
+        // The session is still active, so the client can reconnect with a new JWT.
         Reason::Key => (SESSION_ENDED, "key_withdrawn"),
         Reason::Gap => (SESSION_ENDED, "token_expired"),
         _ => (TRY_AGAIN_LATER, "verifier_stale"),
@@ -123,8 +122,8 @@ fn received(reason: Reason) -> (u16, String) {
     (code, reason.to_owned())
 }
 
-/// Verifies another JWT of the same session. `None` while the verifier is stale: the client may
-/// send the JWT again.
+/// Verifies a new JWT for the same session. Returns `None` if the verifier is stale, in which case
+/// the client may resend the JWT.
 async fn renewed(
     verifier: &Verifier,
     present: &Verified,

@@ -23,7 +23,7 @@ pub enum BuildError {
     Node {
         /// The address, with any username and password removed.
         address: String,
-        /// What is wrong with it.
+        /// Why the address is invalid.
         why: String,
     },
     /// An address uses HTTPS, but this crate was built without the `tls` feature.

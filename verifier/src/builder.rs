@@ -234,7 +234,7 @@ impl fmt::Debug for Builder {
     }
 }
 
-/// Drops the part before an `@`, because it may contain a password.
+/// Removes the part of the address before `@`, which may contain a password.
 fn without_user(address: &str) -> String {
     address
         .rsplit_once('@')

@@ -1,21 +1,19 @@
-//! The clocks of a verifier. No other module of this crate reads a clock.
+//! Time sources and clock jump detection. No other module in this crate reads a clock.
 
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// How much further than the boot clock the wall clock may advance between two readings, in
-/// milliseconds. Any more is a jump, which shows that a virtual machine was paused. A step back by
-/// more is a jump if the wall clock was ahead of cluster time: the end of a pause may set it right.
+/// The threshold for a wall clock jump. If the wall clock gains more than this on the boot clock
+/// between two readings, the VM may have been paused. A backward step of this size also counts if
+/// the wall clock was ahead of cluster time, because resuming the VM may have corrected the clock.
 #[doc(hidden)]
 pub const JUMP_MS: u64 = 100;
-/// How much the difference between the two clocks may change without being stored, in microseconds.
-/// The wall clock has a resolution of 1 ms, and an ordinary reading should not write to memory that
-/// all threads read. The stored difference may therefore be wrong by this much, so the limit for a
-/// jump is lower by the same amount.
+/// Smaller changes in the offset between the two clocks are not stored. The wall clock has a
+/// resolution of only 1 ms, and a normal reading should not write to shared memory. The jump
+/// threshold is lowered by this amount to compensate.
 const IN_STEP_US: u64 = 5_000;
-/// The largest gap between the boot clock readings before and after a wall clock reading, in
-/// microseconds. With a larger gap, the thread was suspended between them.
+/// If reading the wall clock takes longer than this, the thread was preempted.
 const TOGETHER_US: u64 = 1_000;
 const READING_TRIES: usize = 4;
 const NEVER_READ: i64 = i64::MAX;
@@ -29,8 +27,8 @@ pub trait Clock: Send + Sync {
     fn wall_ms(&self) -> u64;
 }
 
-/// The clocks of the operating system: `CLOCK_BOOTTIME` (macOS, for development: `CLOCK_MONOTONIC`)
-/// and `CLOCK_REALTIME`.
+/// The operating system's `CLOCK_BOOTTIME` and `CLOCK_REALTIME`. macOS, which is supported for
+/// development, uses `CLOCK_MONOTONIC` as the boot clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
@@ -53,7 +51,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A time before zero becomes zero.
+/// Converts to microseconds, clamping negative values to zero.
 fn micros(time: rustix::time::Timespec) -> u64 {
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
@@ -73,18 +71,17 @@ pub struct Reading {
     pub jumps: u64,
 }
 
-/// A clock, and the number of jumps that its readings have seen. Clones share the number.
+/// A clock that counts wall clock jumps. Clones share the count.
 #[derive(Clone)]
 #[doc(hidden)]
 pub struct Watched(Arc<WatchedClock>);
 
 struct WatchedClock {
     clock: Arc<dyn Clock>,
-    /// The wall clock minus the boot clock, in microseconds, at the last reading at which this had
-    /// changed.
+    /// The last stored value of the wall clock minus the boot clock.
     ahead_us: AtomicI64,
-    /// Cluster time minus the boot clock, in microseconds. Until a node reports a time, every wall
-    /// clock counts as ahead of it.
+    /// Cluster time minus the boot clock. Until a node reports a time, the wall clock is assumed to
+    /// be ahead of cluster time.
     cluster_ahead_us: AtomicI64,
     jumps: AtomicU64,
 }
@@ -101,7 +98,7 @@ impl Watched {
         }))
     }
 
-    /// Stores the cluster time at a reading.
+    /// Records that cluster time was `now_ms` at `reading`.
     pub(crate) fn set_cluster_time(&self, now_ms: u64, at: Reading) {
         let ahead_us = ahead_us(at.boot_us, now_ms);
         self.0.cluster_ahead_us.store(ahead_us, Ordering::SeqCst);
@@ -120,15 +117,14 @@ impl Watched {
         }
     }
 
-    /// Called when the difference between the clocks has changed: after a jump, or because the
-    /// thread was suspended between the two readings.
+    /// Handles a change in the clock offset, which means that either the wall clock jumped or the
+    /// thread was preempted between the two reads.
     #[cold]
     fn careful_reading(&self) -> Reading {
         let (boot_us, wall_ms) = self.both();
         let ahead_us = ahead_us(boot_us, wall_ms);
-        // Count the jump before the new difference is stored. A second thread that reads at the
-        // same time then either sees the jump itself, or finds the new difference and with it the
-        // raised number.
+        // Count the jump before storing the new offset, so that a concurrent reader either detects
+        // the jump itself or sees the incremented count.
         let before = self.0.ahead_us.load(Ordering::SeqCst);
         let cluster = self.0.cluster_ahead_us.load(Ordering::SeqCst);
         let exceeds = |a: i64, b: i64| a.saturating_sub(b) > signed(JUMP_MS * 1000 - IN_STEP_US);
@@ -170,7 +166,6 @@ impl fmt::Debug for Watched {
     }
 }
 
-/// The wall clock minus the boot clock, in microseconds.
 fn ahead_us(boot_us: u64, wall_ms: u64) -> i64 {
     signed(wall_ms.saturating_mul(1000)).saturating_sub(signed(boot_us))
 }
@@ -244,7 +239,7 @@ mod tests {
         assert_eq!((clone.reading().jumps, watched.reading().jumps), (1, 1));
     }
 
-    /// A clock that is late to read the wall clock, like a thread that was suspended.
+    /// Simulates a thread that is preempted just before it reads the wall clock.
     struct Slow {
         boot_us: AtomicU64,
         late: AtomicU64,
@@ -288,7 +283,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever small steps came before, every pause of more than 100 ms is seen.
+        /// Earlier small steps must not mask a jump.
         #[test]
         fn no_jump_over_100_ms_is_missed(steps in prop::collection::vec((0u64..100, 0u64..104), 0..40), jump_ms in 101u64..10_000) {
             let clock = SetClock::new();

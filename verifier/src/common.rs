@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The shared state. Neither the verifier nor the follower owns the other.
 pub(crate) struct Common {
     pub(crate) core: Arc<Core>,
     pub(crate) board: StatusBoard,
@@ -23,32 +22,31 @@ pub(crate) struct Common {
     was_fresh: AtomicBool,
     /// Whether the task that follows the feed is running.
     running: AtomicBool,
-    /// Limits the reports that a node refuses the API key, when the node was asked about a JWT.
+    /// Throttles reports of API key rejections during remote checks.
     api_key_refused: Seldom,
-    /// Limits the reports of refused JWTs with a valid signature.
+    /// Throttles reports of JWTs that have a valid signature but invalid claims.
     signed_refused: Seldom,
-    /// Limits the reports of JWTs that name an unknown key.
     key_unknown: Seldom,
-    /// Notified when the feed task has checked the lease, and when it has fetched the keys.
+    /// Notified whenever the follower has checked the lease or fetched the keys.
     looked: Notify,
-    /// Asks the feed task to check now, not only at its next interval.
+    /// Wakes the follower before its next scheduled check.
     call: Notify,
 }
 
-/// For how many checks of the feed task a JWT waits for its key. That is long enough for a fetch
-/// from a healthy node.
+/// The number of follower checks that verification waits for a missing key. This is long enough to
+/// fetch the key from a healthy node.
 const CHECKS_FOR_KEYS: usize = 8;
 
-/// The shortest time between two reports that incoming JWTs can cause, in microseconds.
+/// The minimum interval between reports triggered by incoming JWTs.
 const AGAIN_US: u64 = 10_000_000;
 
-/// Limits how often a fact is reported. Contains the boot clock at the last report, in
-/// microseconds; 0 for never.
+/// Rate-limits an event. Holds the boot time of the last report in microseconds, or 0 if there was
+/// none.
 #[derive(Default)]
 struct Seldom(AtomicU64);
 
 impl Seldom {
-    /// Whether to report the fact now. Of several threads that ask at once, only one gets `true`.
+    /// Returns whether a report is allowed now. Only one of several concurrent callers gets `true`.
     fn is_due(&self, now: Reading) -> bool {
         let (now_us, last_us) = (now.boot_us.max(1), self.0.load(Ordering::Relaxed));
         let due = last_us == 0 || now_us.saturating_sub(last_us) >= AGAIN_US;
@@ -77,23 +75,22 @@ impl Common {
         }
     }
 
-    /// Wakes the callers that wait until the feed task has checked the lease or fetched new keys.
+    /// Wakes callers that are waiting for a lease check or a key fetch.
     pub(crate) fn has_looked(&self) {
         self.looked.notify_waiters();
     }
 
-    /// Waits until `call_follower` is called.
     pub(crate) async fn called(&self) {
         self.call.notified().await;
     }
 
-    /// How long the verifier stays fresh without new messages. `None` if it is stale, or keys are
-    /// being fetched.
+    /// Returns how long the follower can wait before its next check, or `None` if the verifier is
+    /// stale or waiting for keys.
     pub(crate) fn settled_for(&self) -> Option<Duration> {
         self.lease_left().filter(|_| !self.core.keys_are_to_come())
     }
 
-    /// How long the lease is still valid. `None` if the verifier is stale.
+    /// Returns the time until the lease expires, or `None` if the verifier is stale.
     pub(crate) fn lease_left(&self) -> Option<Duration> {
         let now = self.core.reading();
         let lease = self
@@ -103,13 +100,12 @@ impl Common {
         Some(Duration::from_micros(lease.left_us(now)))
     }
 
-    /// Asks the feed task to check now, because there is something to do or to watch.
+    /// Wakes the follower so that it checks the lease and the keys immediately.
     pub(crate) fn call_follower(&self) {
         self.call.notify_one();
     }
 
-    /// The verdict on a JWT. Wakes the follower if the JWT names an unknown key that must be
-    /// fetched.
+    /// Verifies a JWT, and wakes the follower if the JWT's key must be fetched.
     pub(crate) fn evaluate(&self, jwt: &str) -> Result<Verified, Refused> {
         let verdict = self.core.verify(jwt);
         if matches!(verdict, Err(Refused::Stale { .. })) && self.core.keys_are_to_be_fetched() {
@@ -118,9 +114,8 @@ impl Common {
         verdict
     }
 
-    /// The verdict on a JWT, for a caller that can wait a little. If only the key is missing and is
-    /// being fetched, the verdict comes after the fetch. This needs no timer in the caller's
-    /// runtime.
+    /// Verifies a JWT, waiting briefly if its key is being fetched. The wait does not need a timer
+    /// in the caller's runtime.
     pub(crate) async fn verdict(&self, jwt: &str) -> Result<Verified, Refused> {
         for _ in 0..CHECKS_FOR_KEYS {
             let looked = self.looked.notified();
@@ -131,7 +126,7 @@ impl Common {
             {
                 return verdict;
             }
-            // If the keys have arrived since the verdict, it is outdated.
+            // If the keys have arrived in the meantime, retry without waiting.
             if self.core.keys_are_to_come() {
                 looked.await;
             }
@@ -139,13 +134,12 @@ impl Common {
         self.core.verify(jwt)
     }
 
-    /// Reports a fact to the observer. A panic of the observer must not end the follower; the
-    /// observer gets the next fact all the same.
+    /// Sends an event to the observer. Panics are caught so that they cannot stop the follower.
     pub(crate) fn say(&self, fact: &Fact) {
         let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| (self.observer)(fact)));
     }
 
-    /// Reports that a node refuses the API key, but not for each JWT.
+    /// Emits a rate-limited event when a node rejects the API key.
     pub(crate) fn say_refused(&self, node: &Arc<str>, status: u16) {
         if self.api_key_refused.is_due(self.core.reading()) {
             self.say(&Fact::KeyRefused {
@@ -155,9 +149,8 @@ impl Common {
         }
     }
 
-    /// Reports why a JWT is refused, if a wrong setting of this verifier may be the cause. JWTs
-    /// that the cluster did not sign are not worth a report, nor are those that have expired or
-    /// were revoked.
+    /// Reports a rejection if it may be caused by a misconfigured verifier. Forged, expired, and
+    /// revoked JWTs are not reported.
     pub(crate) fn say_why(&self, refused: &Refused) {
         let seldom = match refused {
             Refused::Invalid(why) if why.is_of_signed() => &self.signed_refused,
@@ -171,14 +164,13 @@ impl Common {
         }
     }
 
-    /// Ends the watches that these revocations end. The revocations must be in the memory already.
+    /// Ends the watches affected by `revocations`, which must already be stored.
     pub(crate) fn revoked(&self, revocations: &[Revocation]) {
         for revocation in revocations {
             self.watches.revoked(revocation);
         }
     }
 
-    /// Whether the verifier can prove now that it is fresh.
     pub(crate) fn is_fresh(&self) -> bool {
         let now = self.core.reading();
         self.core
@@ -186,7 +178,7 @@ impl Common {
             .is_some_and(|lease| lease.check(now).is_some())
     }
 
-    /// Checks whether the verifier is fresh, and reports a change.
+    /// Returns whether the verifier is fresh, and emits an event if that has changed.
     pub(crate) fn note_freshness(&self) -> bool {
         let fresh = self.is_fresh();
         if self.was_fresh.swap(fresh, Ordering::SeqCst) != fresh {
@@ -203,7 +195,6 @@ impl Common {
         self.running.load(Ordering::SeqCst)
     }
 
-    /// Called when the follower has ended.
     pub(crate) fn end(&self) {
         self.running.store(false, Ordering::SeqCst);
         self.board

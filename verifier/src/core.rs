@@ -345,12 +345,12 @@ impl Core {
         self.wanted.take()
     }
 
-    /// Whether a key set fetch is pending or in progress.
+    /// Returns whether a key set fetch is requested or in progress.
     pub(crate) fn keys_are_to_come(&self) -> bool {
         self.wanted.are_to_come()
     }
 
-    /// Whether a key set fetch is pending and has not started.
+    /// Returns whether a key set fetch is requested but has not started.
     pub(crate) fn keys_are_to_be_fetched(&self) -> bool {
         self.wanted.are_to_be_fetched()
     }
@@ -587,7 +587,6 @@ fn parse<'a>(jwt: &'a str, keys: &'a Keys) -> Result<Jws<'a>, Refused> {
     Ok(jws)
 }
 
-/// Converts a JWT error to a rejection. Expiration has a dedicated variant.
 fn refused(error: JwtError) -> Refused {
     match error {
         JwtError::Expired => Refused::Expired,

@@ -100,15 +100,15 @@ pub enum Loss {
     TimedOut,
     /// The node returned this HTTP status.
     Status(u16),
-    /// The stream was silent for three heartbeats or half of `max_staleness`, and a node proved to
-    /// be fresher. Without a fresher node, the verifier waits an additional 30 seconds.
+    /// The stream was silent for three heartbeats or half of `max_staleness`, and a fresher node
+    /// was found. Without a fresher node, the verifier waits an additional 30 seconds.
     Silent,
     /// The node closed the stream.
     Ended,
     /// The node sent a malformed message. The string describes the problem.
     Malformed(String),
-    /// The node's heartbeats stopped renewing the lease, and a node proved to be fresher. The
-    /// followed node is partitioned from the others, or its messages arrive too late.
+    /// The node's heartbeats stopped renewing the lease, and a fresher node was found. Either the
+    /// node is partitioned or its messages arrive too late.
     NotFresh,
     /// The revocation memory is too full to store the node's revocations.
     Full,
@@ -185,5 +185,5 @@ impl fmt::Display for TlsFault {
     }
 }
 
-/// The function that receives the facts.
+/// A callback that receives the verifier's events.
 pub(crate) type Observer = Arc<dyn Fn(&Fact) + Send + Sync>;

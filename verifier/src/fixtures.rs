@@ -1,4 +1,4 @@
-//! Shared by the unit tests: clocks that a test sets, and a cluster key that signs.
+//! Unit test fixtures, including a manual clock and a JWT signer.
 
 use crate::clock::{Clock, Reading};
 use crate::core::Core;
@@ -15,10 +15,9 @@ pub(crate) use signer::{Signer, jwks};
 pub(crate) const ISSUER: &str = "https://sessions.example.com";
 /// 2026-01-01T10:00:00Z.
 pub(crate) const NOW_SECONDS: u64 = 1_767_261_600;
-/// The id of the process whose heartbeats the tests use.
+/// The ID of the node process in test heartbeats.
 const BOOT: &str = "boot-1";
 
-/// Clocks that a test sets.
 #[derive(Debug)]
 pub(crate) struct SetClock {
     boot_us: AtomicU64,
@@ -39,7 +38,6 @@ impl SetClock {
         self.wall_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Sets the wall clock.
     pub(crate) fn set_wall_ms(&self, wall_ms: u64) {
         self.wall_ms.store(wall_ms, Ordering::SeqCst);
     }
@@ -59,7 +57,7 @@ pub(crate) fn session(byte: u8) -> SessionId {
     SessionId([byte; 16])
 }
 
-/// The claims of a JWT that was issued at `NOW_SECONDS`.
+/// Returns the claims of a JWT issued at `NOW_SECONDS`.
 pub(crate) fn claims(session: SessionId, user: &str, rev: u64) -> Value {
     json!({
         "iss": ISSUER, "sub": user, "aud": "curfew", "client_id": "web", "exp": NOW_SECONDS + 300, "iat": NOW_SECONDS, "jti": "AAAA",
@@ -74,7 +72,7 @@ pub(crate) fn settings() -> Settings {
     }
 }
 
-/// The heartbeat of a node whose boot clock equals ours.
+/// Returns a heartbeat from a node whose boot clock matches the verifier's.
 pub(crate) fn beat(at: Reading, max_staleness_ms: u64) -> Beat {
     Beat {
         boot: BOOT.to_owned(),
@@ -85,14 +83,14 @@ pub(crate) fn beat(at: Reading, max_staleness_ms: u64) -> Beat {
     }
 }
 
-/// The lease from a heartbeat and an anchor of the same moment.
+/// Returns a lease that starts at `now`.
 pub(crate) fn lease(at: Reading, max_staleness_ms: u64) -> Lease {
     let mut anchors = Anchors::default();
     anchors.note(at, BOOT, at.boot_us / 1000);
     anchors.gain(&beat(at, max_staleness_ms), at).unwrap()
 }
 
-/// A core that has one key and is fresh for 2 s.
+/// Returns a core with one key and a 2-second lease.
 pub(crate) fn fresh_core(clock: &Arc<SetClock>, signer: &Signer, settings: Settings) -> Core {
     let core = Core::new(settings, clock.clone());
     core.set_keys(Keys::from_jwks(jwks(&[signer]).as_bytes()).unwrap());

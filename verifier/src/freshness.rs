@@ -14,47 +14,47 @@ use std::sync::Arc;
 /// The maximum drift of a clock relative to true time, in parts per million. The calculation makes
 /// no other assumptions.
 pub const DRIFT_PPM: u64 = 500;
-/// Two clocks drift apart by at most one microsecond in this many microseconds.
+/// Dividing a duration by this gives the maximum drift between two clocks over that duration.
 pub(crate) const DRIFT_DIVISOR: u64 = 1_000_000 / (2 * DRIFT_PPM);
-/// The largest age of an anchor, in microseconds. The deduction for drift grows with the age.
+/// The maximum age of an anchor. Older anchors need a larger allowance for drift.
 #[doc(hidden)]
 pub const ANCHOR_LIFE_US: u64 = 120_000_000;
-/// How many anchors are kept. Beyond that, an anchor is dropped that lies close between two others.
+/// The maximum number of stored anchors.
 #[doc(hidden)]
 pub const ANCHORS_MAX: usize = 16;
 
-/// A moment that ties the boot clock of a node to ours.
+/// A request and response that relate a node's boot clock to the verifier's.
 #[derive(Clone, Debug)]
 struct Anchor {
-    /// When we sent the request.
+    /// When the request was sent.
     asked: Reading,
-    /// The id of the node's process that answered.
+    /// The ID of the node process that responded.
     boot: Arc<str>,
-    /// The boot clock of the node in its response, in milliseconds, rounded up.
+    /// The node's boot clock in the response, rounded up.
     t_ms: u64,
 }
 
-/// What a heartbeat or a `hello` reports about the freshness of the node.
+/// A node's report of its own freshness, sent in a heartbeat or `hello`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
-    /// The id of the node's process.
+    /// The ID of the node's process.
     pub boot: String,
     /// The boot clock of the node, in milliseconds, rounded down.
     pub t_ms: u64,
     /// How stale the node was at that time, in milliseconds, rounded up.
     pub staleness_ms: u64,
-    /// The `max_staleness` in force, in milliseconds.
+    /// The current `max_staleness`, in milliseconds.
     pub max_staleness_ms: u64,
-    /// Whether the node is fresh. If not, its heartbeat renews nothing.
+    /// Whether the node is fresh. Only a fresh node can renew the lease.
     pub fresh: bool,
 }
 
-/// The anchors of the last two minutes.
+/// The responses from the last two minutes that relate a node's clock to the verifier's.
 #[derive(Debug, Default)]
 pub struct Anchors(Vec<Anchor>);
 
 impl Anchors {
-    /// Stores an anchor: a response that echoed the nonce of a request sent at `asked`.
+    /// Stores an anchor: a response that echoed the nonce of a request sent at `sent_at`.
     pub fn note(&mut self, asked: Reading, boot: &str, t_ms: u64) {
         self.0.retain(|it| it.is_young(asked));
         if self.0.len() >= ANCHORS_MAX {
@@ -67,9 +67,9 @@ impl Anchors {
         });
     }
 
-    /// The anchor to drop: the one whose neighbours lie closest together, but never the oldest. If
-    /// a proxy delays a stream for seconds, its heartbeats need an old anchor, while each
-    /// acknowledgement adds a new one.
+    /// Returns the index of the anchor whose neighbors are closest together. The oldest anchor is
+    /// never chosen, because heartbeats delayed by a proxy need an old anchor while
+    /// acknowledgements keep adding new ones.
     fn least_missed(&self) -> usize {
         let gap = |at: usize| {
             self.0[at + 1]
@@ -98,8 +98,7 @@ impl Anchors {
             .max()?
             .min(now.boot_us);
         let life_us = beat.max_staleness_ms.saturating_mul(1000);
-        // Our clock may run slow, so the time that it shows for the lease must be shorter than the
-        // bound.
+        // Shorten the lease by the maximum drift, because the local clock may run slow.
         let life_us = life_us - life_us.div_ceil(DRIFT_DIVISOR);
         Some(Lease {
             as_of_us,
@@ -120,8 +119,8 @@ impl Anchor {
             && now.boot_us.saturating_sub(self.asked.boot_us) <= ANCHOR_LIFE_US
     }
 
-    /// The moment on our clock up to which the node knew everything. `None` if that is before our
-    /// clock began.
+    /// Returns the local boot time at which the node was last up to date, or `None` if that time is
+    /// out of range.
     fn as_of_us(&self, beat: &Beat) -> Option<u64> {
         let knew_ms = i64::try_from(beat.t_ms.checked_sub(beat.staleness_ms)?).ok()?;
         let since_us = knew_ms
@@ -141,9 +140,8 @@ pub struct Lease {
     /// microseconds.
     pub as_of_us: u64,
     until_us: u64,
-    /// When the verifier got the lease.
     gained: Reading,
-    /// The `max_staleness` that was in force then.
+    /// The `max_staleness` in effect when the lease was acquired.
     max_staleness_ms: u64,
 }
 
@@ -155,7 +153,7 @@ pub struct Fresh {
 }
 
 impl Fresh {
-    /// The clock reading.
+    /// Returns the reading at which the lease was valid.
     #[must_use]
     #[doc(hidden)]
     pub fn at(&self) -> Reading {
@@ -164,14 +162,14 @@ impl Fresh {
 }
 
 impl Lease {
-    /// Returns the proof if the lease is valid now.
+    /// Returns a proof of freshness if the lease is valid at `now`.
     #[must_use]
     pub fn check(&self, now: Reading) -> Option<Fresh> {
         (self.gained.jumps == now.jumps && now.boot_us < self.until_us).then_some(Fresh { at: now })
     }
 
-    /// Returns the proof if the lease is valid, or ended less than `grace_us` ago. For
-    /// [`StaleMode::AcceptUntil`].
+    /// Returns a proof of freshness if the lease is valid or expired less than `grace_us` ago. This
+    /// implements [`StaleMode::AcceptUntil`].
     ///
     /// [`StaleMode::AcceptUntil`]: crate::StaleMode::AcceptUntil
     #[must_use]
@@ -181,11 +179,11 @@ impl Lease {
             .or_else(|| (self.ended_for_us(now) < grace_us).then_some(Fresh { at: now }))
     }
 
-    /// How long ago the lease ended, microseconds; 0 while it is valid.
+    /// Returns how long ago the lease expired, or 0 if it is still valid.
     ///
-    /// A jump of the wall clock says that time has passed which the boot clock does not show. Then
-    /// the lease may have ended as soon as the verifier got it, and the clock that shows more
-    /// elapsed time counts.
+    /// After a wall clock jump, the boot clock may have missed some time. The lease is then assumed
+    /// to have expired when it was acquired, and the larger of the two clocks' elapsed times is
+    /// used.
     #[must_use]
     #[doc(hidden)]
     pub fn ended_for_us(&self, now: Reading) -> u64 {
@@ -211,7 +209,7 @@ impl Lease {
         }
     }
 
-    /// How much longer the lease is valid, in microseconds.
+    /// Returns the time until the lease expires.
     #[must_use]
     #[doc(hidden)]
     pub fn left_us(&self, now: Reading) -> u64 {
@@ -222,14 +220,14 @@ impl Lease {
         }
     }
 
-    /// The age of the knowledge that the lease stands for, in microseconds.
+    /// Returns the time since the verifier was last known to be up to date.
     #[must_use]
     #[doc(hidden)]
     pub fn age_us(&self, now: Reading) -> u64 {
         now.boot_us.saturating_sub(self.as_of_us)
     }
 
-    /// The `max_staleness` that was in force when the verifier got the lease, in milliseconds.
+    /// Returns the `max_staleness` in effect when the lease was acquired.
     #[must_use]
     #[doc(hidden)]
     pub fn max_staleness_ms(&self) -> u64 {
@@ -263,7 +261,8 @@ mod tests {
     fn lease_does_not_depend_on_arrival_time() {
         let mut anchors = Anchors::default();
         anchors.note(at(1_000_000), "b", 70_000);
-        // 10 s after the anchor, less the drift. The heartbeat was in transit for 1 s.
+        // The lease starts 10 s after the anchor, minus drift, although the heartbeat arrives 1 s
+        // later.
         let lease = anchors
             .gain(&beat(80_050, 50), at(12_000_000))
             .expect("a lease");
@@ -298,8 +297,8 @@ mod tests {
     #[test]
     fn heartbeat_needs_an_earlier_anchor() {
         let mut anchors = Anchors::default();
-        // The heartbeat waited in a buffer. Then the node's machine was paused for 10 s, which its
-        // boot clock does not show. Then the node answered.
+        // While the heartbeat is buffered, the node's VM is paused for 10 s without its boot clock
+        // advancing. The node responds to the request afterward.
         let waiting = beat(70_000, 20);
         anchors.note(at(10_000_000), "b", 70_005);
         assert_eq!(anchors.gain(&waiting, at(10_001_000)), None);
@@ -363,8 +362,7 @@ mod tests {
         );
     }
 
-    /// The node's knowledge is older than its response, so the difference is negative. The drift is
-    /// taken off as well.
+    /// The node was last up to date before it responded. Drift must still be subtracted.
     #[test]
     fn knowledge_may_be_older_than_the_anchor() {
         let mut anchors = Anchors::default();
@@ -384,14 +382,14 @@ mod tests {
     #[test]
     fn the_best_anchor_counts() {
         let mut anchors = Anchors::default();
-        // The first response took long, so it ties the clocks loosely. The second came at once.
+        // The first response was slow, so it is a less precise anchor than the second.
         anchors.note(at(1_000_000), "b", 4_000);
         anchors.note(at(9_900_000), "b", 10_000);
         let lease = anchors.gain(&beat(11_000, 0), at(12_000_000)).unwrap();
         assert_eq!(lease.as_of_us, 9_900_000 + 1_000_000 - 1_000);
     }
 
-    /// The clock of this node runs fast, and shows more time than has passed.
+    /// The node's clock runs fast.
     #[test]
     fn lease_never_covers_the_future() {
         let mut anchors = Anchors::default();
@@ -416,14 +414,12 @@ mod tests {
                 .unwrap()
         };
         let (long, lowered) = (gain(1_000, 10_000), gain(2_000, 2_000));
-        // This lease was given under a bound of 10 s. A later heartbeat with a bound of 2 s does
-        // not shorten it.
+        // A later heartbeat with a 2 s bound does not shorten the 10 s lease.
         assert_eq!((long.longer(lowered), lowered.longer(long)), (long, long));
         assert!(long.check(at(19_989_999)).is_some() && long.check(at(19_990_000)).is_none());
-        // The lease under the bound of 2 s does not become longer by the earlier bound.
+        // The earlier 10 s bound does not extend the 2 s lease.
         assert!(lowered.check(at(12_996_999)).is_some() && lowered.check(at(12_997_000)).is_none());
-        // A lease from before a jump of the wall clock is worth nothing, however long it would have
-        // lasted.
+        // A wall clock jump invalidates even the longer lease.
         let after = Anchors(vec![Anchor {
             asked: Reading {
                 jumps: 1,
@@ -474,15 +470,15 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// The clocks drift as much as they may, and messages take any time. Still no lease covers
-        /// more than the node knew, nor is it valid for longer than the bound in true time.
+        /// For any allowed drift and any message delay, a lease must not start after the node was
+        /// last up to date, or last longer than `max_staleness` in true time.
         #[test]
         fn no_lease_covers_or_lasts_too_much(
             our_ppm in -500i64..=500, their_ppm in -500i64..=500,
             asked in 1_000_000u64..50_000_000, answered_after in 0u64..10_000_000, beat_after in 0u64..100_000_000, read_after in 0u64..10_000_000,
             staleness_us in 0u64..900_000, max_staleness_ms in 100u64..20_000,
         ) {
-            // Converts true time, in microseconds, to what a clock shows.
+            // Converts true time to a drifting clock's time, in microseconds.
             let shows = |ppm: i64, offset: u64, us: u64| offset + us.checked_add_signed(i64::try_from(us).unwrap() * ppm / 1_000_000).unwrap();
             let (ours, theirs) = (|us| shows(our_ppm, 3_000_000, us), |us| shows(their_ppm, 900_000_000, us));
             let answered = asked + answered_after;

@@ -1,4 +1,4 @@
-//! The public keys of the cluster, from its JWKS.
+//! Parses and stores the cluster's public keys (JWKS).
 
 use crate::jwt::{self, Header, JsonError, JwkError, Jws, VerifyingKey};
 use jsonwebtoken::jwk::Jwk;
@@ -10,12 +10,10 @@ use std::sync::OnceLock;
 pub const KEYS_MAX: usize = 64;
 /// The maximum size of a JWKS.
 pub const JWKS_MAX_BYTES: usize = 256 * 1024;
-/// The deepest nesting of a JWKS.
 const DEPTH_MAX: usize = 6;
 /// The algorithms that Curfew signs with. Keys of other algorithms are skipped, so that a later
 /// release can add some.
 const ALGORITHMS: &[&str] = &["ES256", "RS256", "EdDSA"];
-/// The key types of these algorithms.
 const TYPES: &[&str] = &["EC", "RSA", "OKP"];
 /// The fields that describe a key. All of them are strings.
 const PARAMETERS: &[&str] = &["kty", "alg", "crv", "x", "y", "n", "e"];
@@ -64,8 +62,8 @@ struct KnownKey {
     kid: String,
     jwk: Jwk,
     verifying: VerifyingKey,
-    /// The header of the first JWT that this key has verified. Its other JWTs have the same header,
-    /// which is then not parsed again.
+    /// The header of the first JWT verified with this key. All JWTs signed by a key have the same
+    /// header, so it is parsed only once.
     header: OnceLock<Header>,
 }
 
@@ -102,7 +100,7 @@ impl Keys {
         Ok(Self(keys.into_iter().flatten().collect()))
     }
 
-    /// The key with this `kid`.
+    /// Returns the key with this `kid`.
     #[must_use]
     pub fn get(&self, kid: &str) -> Option<&VerifyingKey> {
         self.0
@@ -111,7 +109,7 @@ impl Keys {
             .map(|key| &key.verifying)
     }
 
-    /// The parsed header with this text, if one of the keys has verified a JWT with it.
+    /// Returns the cached header whose encoded form is `text`.
     pub(crate) fn header(&self, text: &str) -> Option<&Header> {
         self.0
             .iter()
@@ -119,19 +117,19 @@ impl Keys {
             .find(|header| header.text() == text)
     }
 
-    /// Stores the header of a JWT that its key has verified.
+    /// Caches the header of a JWT whose signature has been verified.
     pub(crate) fn learn(&self, signed: &Jws<'_>) {
         if let Some(key) = self.0.iter().find(|key| *signed.kid() == key.kid) {
             key.header.get_or_init(|| signed.header().clone());
         }
     }
 
-    /// The `kid` of each key, in the order of the set.
+    /// Returns the key IDs in JWKS order.
     pub fn kids(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|key| key.kid.as_str())
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -145,7 +143,7 @@ impl Keys {
 }
 
 impl KnownKey {
-    /// Reads a key. Returns `None` if this release does not know its type or its algorithm.
+    /// Parses a key. Returns `None` if its type or algorithm is unsupported.
     fn read(kid: String, mut jwk: Value) -> Result<Option<Self>, KeysError> {
         let (kty, alg) = (jwk["kty"].as_str(), jwk["alg"].as_str());
         if kty == Some("oct") {
@@ -160,11 +158,12 @@ impl KnownKey {
             kid: kid.clone(),
             source,
         };
-        // `jsonwebtoken` reads null as a missing member, which would allow every use.
+        // `jsonwebtoken` treats null as a missing field, which would allow any use.
         if USES.iter().any(|name| jwk.get(name) == Some(&Value::Null)) {
             return Err(refused(JwkError::Use));
         }
-        // It also checks members that we ignore, and reads `{"EC":null}` as `"EC"`.
+        // Filter the fields, because `jsonwebtoken` validates some that we ignore and parses
+        // `{"EC":null}` as `"EC"`.
         if let Some(members) = jwk.as_object_mut() {
             members.retain(|name, value| {
                 let name = name.as_str();
@@ -191,7 +190,6 @@ fn kid_of(jwk: &Value) -> Result<String, KeysError> {
 }
 
 impl PartialEq for Keys {
-    /// Whether both sets have the same keys with the same `kid` in the same order.
     fn eq(&self, other: &Self) -> bool {
         self.0.len() == other.0.len()
             && self

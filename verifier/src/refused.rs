@@ -44,7 +44,7 @@ impl Refused {
         Self::ByNode(Self::SESSION_CHANGED.to_owned())
     }
 
-    /// The stable error code, as in the `code` of a response.
+    /// Returns the stable error code used in the `code` field of error responses.
     #[must_use]
     pub fn code(&self) -> &str {
         match self {

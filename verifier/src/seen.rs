@@ -12,28 +12,27 @@ use std::hash::{BuildHasher as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Slots in a set.
 const WAYS: usize = 4;
-/// How many bytes at the end of a JWT are hashed. They belong to its signature. Only verified JWTs
-/// are cached, so an attacker who wants to fill one set needs valid signatures.
+/// The number of trailing JWT bytes that are hashed, all of which are in the signature. Only
+/// verified JWTs are cached, so an attacker needs valid signatures to flood a set.
 const HASHED_BYTES: usize = 24;
 
-/// What the cache stores for a verified JWT.
+/// A cache entry for a verified JWT.
 pub trait Kept {
-    /// The text of the JWT.
+    /// Returns the encoded JWT.
     fn jwt(&self) -> &str;
 
-    /// In a full set, the entry with the lowest value makes room.
+    /// Returns the entry's priority. A full set evicts the entry with the lowest priority.
     fn priority(&self) -> u64;
 }
 
-/// What a verifier stores for a verified JWT.
 pub(crate) struct Known {
-    /// The epoch of the keys and the issuer at the check ([`Core`](crate::core::Core) counts it).
+    /// The epoch of the [`Core`](crate::core::Core) when the JWT was verified.
     pub(crate) epoch: u64,
-    /// How often the memory had been cleared by then ([`Memory`](crate::memory::Memory) counts it).
+    /// How many times the [`Memory`](crate::memory::Memory) had been cleared when the JWT was
+    /// verified.
     pub(crate) clears: u64,
-    /// The claims, with the text of the JWT.
+    /// The claims, which also hold the encoded JWT.
     pub(crate) claims: Claims,
     pub(crate) alive: Alive,
 }
@@ -54,23 +53,24 @@ impl Kept for Known {
         self.claims.all.jwt()
     }
 
-    /// When the JWT expires, in seconds since the epoch.
+    /// The JWT that expires first is evicted first.
     fn priority(&self) -> u64 {
         self.claims.expires_at
     }
 }
 
-/// The cache.
+/// A set-associative cache of verified JWTs.
 pub struct Seen<T> {
     sets: Box<[Set<T>]>,
     spread: Spread,
 }
 
-/// A set fills one cache line of the processor.
+/// A group of slots that fills one CPU cache line.
 #[repr(align(64))]
 struct Set<T> {
     places: [ArcSwapOption<T>; WAYS],
-    /// For each slot: the upper half of the hash, and the priority; 0 if the slot is empty.
+    /// Each label packs the upper half of the entry's hash with its priority, or is 0 for an empty
+    /// slot.
     labels: [AtomicU64; WAYS],
 }
 
@@ -83,8 +83,8 @@ impl<T> Default for Set<T> {
     }
 }
 
-/// To drop a slot, `arc_swap` visits each thread of the process. An empty slot owns nothing, so it is
-/// forgotten instead.
+/// Dropping an `ArcSwap` visits every thread in the process. Empty slots own nothing, so their
+/// destructors are skipped.
 impl<T> Drop for Seen<T> {
     fn drop(&mut self) {
         let sets = std::mem::take(&mut self.sets).into_vec();
@@ -102,7 +102,7 @@ impl<T> fmt::Debug for Seen<T> {
 }
 
 impl<T: Kept> Seen<T> {
-    /// A cache with at least this many slots, a power of two. With 0 it stores nothing.
+    /// Creates a cache with `capacity` slots, rounded up to a power of two. Zero disables caching.
     #[must_use]
     pub fn new(places: usize) -> Self {
         let sets = if places == 0 {
@@ -116,7 +116,7 @@ impl<T: Kept> Seen<T> {
         }
     }
 
-    /// The entry of this text.
+    /// Looks up the entry for an encoded JWT.
     pub fn find(&self, text: &str) -> Option<arc_swap::Guard<Option<Arc<T>>>> {
         let hash = self.hash(text);
         let set = self.set(hash)?;
@@ -151,7 +151,7 @@ impl<T: Kept> Seen<T> {
         set.labels[place].store(label, Ordering::Release);
     }
 
-    /// Deletes the entries with a priority below `least`, in one of `of` parts.
+    /// Removes the entries with a priority below `min_priority` from one shard.
     pub fn sweep_part(&self, part: usize, of: usize, least: u64) {
         for set in self.sets.iter().skip(part % of).step_by(of) {
             for (label, place) in set.labels.iter().zip(&set.places) {
@@ -164,12 +164,10 @@ impl<T: Kept> Seen<T> {
         }
     }
 
-    /// Deletes all entries.
     pub(crate) fn clear(&self) {
         self.sweep_part(0, 1, u64::MAX);
     }
 
-    /// How many entries there are.
     pub(crate) fn len(&self) -> usize {
         self.sets
             .iter()
@@ -191,7 +189,7 @@ impl<T: Kept> Seen<T> {
     }
 }
 
-/// The upper half of a hash or a label. For a hash it is never 0.
+/// Returns the upper half of a hash or label. The tag of a hash is never 0.
 fn tag(word: u64) -> u64 {
     word & !u64::from(u32::MAX)
 }
@@ -291,8 +289,6 @@ mod tests {
     }
 
     proptest! {
-        /// For any strings and any number of slots, a lookup returns only the entry that was stored
-        /// for the same string.
         #[test]
         fn lookup_finds_only_its_own_text(texts in prop::collection::vec("[ab]{0,6}", 0..40), places in 0usize..16) {
             let seen = Seen::new(places);

@@ -25,19 +25,18 @@ pub enum StaleMode {
 /// stale.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The required `iss`, exactly. `None` until
-    /// [`Core::set_issuer`](crate::core::Core::set_issuer) sets it; until then nothing is accepted.
+    /// The required `iss` claim. If `None`, every JWT is rejected until
+    /// [`Core::set_issuer`](crate::core::Core::set_issuer) is called.
     pub issuer: Option<String>,
     /// The name of this service in `aud`. `None` accepts JWTs for any audience.
     pub audience: Option<String>,
-    /// Tolerance for `exp`, `iat` and `nbf`. Only whole seconds count, and at most [`LEEWAY_MAX`].
+    /// The clock skew tolerated for `exp`, `iat`, and `nbf`, in whole seconds up to [`LEEWAY_MAX`].
     pub leeway: Duration,
-    /// The longest lifetime of an accepted JWT.
+    /// The maximum lifetime of an accepted JWT.
     pub jwt_life_max: Duration,
     /// What to do while the verifier is stale.
     pub stale: StaleMode,
-    /// How many verified JWTs are cached, so that their signatures are not checked again. Each
-    /// takes about three times its own length.
+    /// The capacity of the verified JWT cache. An entry uses about three times the size of its JWT.
     pub seen_max: usize,
 }
 
@@ -47,7 +46,7 @@ impl Default for Settings {
             issuer: None,
             audience: Some("curfew".to_owned()),
             leeway: Duration::from_secs(5),
-            // No policy of a cluster allows a longer lifetime.
+            // This is the maximum that a cluster policy allows.
             jwt_life_max: Duration::from_secs(3_600),
             stale: StaleMode::FailClosed,
             seen_max: 16_384,

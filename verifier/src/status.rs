@@ -1,11 +1,10 @@
-//! The status and the counters of a verifier.
+//! Verifier status and counters.
 
 use crate::feed::Position;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How many cache lines the counters of verdicts are spread over, so that threads do not wait for
-/// each other.
+/// Verdict counters are sharded across cache lines to avoid contention.
 const TALLIES: usize = 16;
 
 /// The status of a verifier.
@@ -71,7 +70,7 @@ pub(crate) struct StatusBoard {
     pub(crate) resyncs: AtomicU64,
 }
 
-/// Values that are read and written together.
+/// The status fields that are updated under one lock.
 #[derive(Clone, Default)]
 pub(crate) struct StatusSnapshot {
     pub(crate) listing: bool,
@@ -89,7 +88,6 @@ impl StatusBoard {
         change(&mut self.lock());
     }
 
-    /// Adds to a counter.
     pub(crate) fn count(counter: &AtomicU64, more: usize) {
         counter.fetch_add(u64::try_from(more).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
@@ -99,7 +97,6 @@ impl StatusBoard {
     }
 }
 
-/// The kinds of verdicts that are counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CountedVerdict {
     Accepted,
@@ -107,11 +104,11 @@ pub(crate) enum CountedVerdict {
     Stale,
 }
 
-/// Counts verdicts. Cheap enough for a million verdicts a second.
+/// Counts verification results. It is fast enough for a million updates per second.
 #[derive(Default)]
 pub(crate) struct Tally([CounterLine; TALLIES]);
 
-/// Counters on a cache line of their own.
+/// One shard of the counters, aligned to avoid false sharing.
 #[derive(Default)]
 #[repr(align(128))]
 struct CounterLine {
@@ -148,7 +145,7 @@ impl Tally {
         thread_local! {
             static MINE: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TALLIES;
         }
-        // A thread that is ending may have dropped its thread-local value already.
+        // The thread-local may already be destroyed if the thread is exiting.
         &self.0[MINE.try_with(|mine| *mine).unwrap_or(0)]
     }
 }

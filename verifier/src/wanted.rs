@@ -3,11 +3,10 @@
 use crate::clock::Reading;
 use std::sync::{Mutex, PoisonError};
 
-/// After an unknown key has caused a fetch, other unknown keys cause none for this long, in
-/// microseconds.
+/// The minimum interval between fetches triggered by unknown keys.
 const PAUSE_US: u64 = 30_000_000;
 
-/// The last request for the key set, and its progress.
+/// Tracks the progress of the latest key set refresh.
 #[derive(Default)]
 pub(crate) struct Wanted(Mutex<Asked>);
 
@@ -15,31 +14,28 @@ pub(crate) struct Wanted(Mutex<Asked>);
 struct Asked {
     at_us: Option<u64>,
     answer: FetchState,
-    /// How often the keys of the cluster have changed.
+    /// The number of times the cluster's keys have changed.
     changes: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum FetchState {
-    /// No request is open.
     #[default]
     Here,
-    /// The fetch has not started yet.
     ToBeFetched,
-    /// The fetch is running.
     UnderWay,
 }
 
 impl Wanted {
-    /// The keys of the cluster have changed. Requests a fetch, however recent the last request is.
+    /// Records that the cluster's keys have changed and requests a fetch, ignoring the cooldown.
     pub(crate) fn changed(&self) {
         let mut asked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         asked.answer = FetchState::ToBeFetched;
         asked.changes += 1;
     }
 
-    /// How often the keys of the cluster have changed. A response to a request from before the last
-    /// change may hold the old keys.
+    /// Returns the number of key changes. A fetch that started before the latest change may return
+    /// outdated keys.
     pub(crate) fn changes(&self) -> u64 {
         self.0
             .lock()
@@ -47,8 +43,8 @@ impl Wanted {
             .changes
     }
 
-    /// Notes an unknown key. Returns whether the key may come with a fetch that is requested or
-    /// running.
+    /// Requests a fetch for an unknown key unless the cooldown is active. Returns whether a fetch
+    /// is pending and may still deliver the key.
     pub(crate) fn may_come(&self, now: Reading) -> bool {
         let mut asked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if asked
@@ -64,17 +60,16 @@ impl Wanted {
         asked.answer != FetchState::Here
     }
 
-    /// Whether a fetch is requested or running.
+    /// Returns whether a fetch is requested or in progress.
     pub(crate) fn are_to_come(&self) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).answer != FetchState::Here
     }
 
-    /// Whether a fetch is requested and has not started.
     pub(crate) fn are_to_be_fetched(&self) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).answer == FetchState::ToBeFetched
     }
 
-    /// Whether the caller must start a fetch now. Returns `true` once for each request.
+    /// Returns `true` once per request, in which case the caller must start the fetch.
     pub(crate) fn take(&self) -> bool {
         let mut asked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let wanted = asked.answer == FetchState::ToBeFetched;
@@ -84,7 +79,7 @@ impl Wanted {
         wanted
     }
 
-    /// Notes that keys have arrived. They do not answer a request if their fetch began before it.
+    /// Completes the current fetch. A request made after the fetch started remains pending.
     pub(crate) fn came(&self) {
         let mut asked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if asked.answer == FetchState::UnderWay {

@@ -66,7 +66,7 @@ pub struct Ended {
 #[must_use = "dropping a watch cancels it"]
 pub struct Watch {
     heard: oneshot::Receiver<Reason>,
-    /// The result, once there is one. A watch that has ended stays ended.
+    /// The result, saved so that later calls can return it again.
     ended: Option<Ended>,
     _place: Option<WatchHandle>,
 }
@@ -82,7 +82,7 @@ impl Watch {
         *self.ended.insert(Ended { reason })
     }
 
-    /// Whether the watch has ended. Does not wait.
+    /// Returns the result if the watch has ended, without waiting.
     pub fn has_ended(&mut self) -> Option<Ended> {
         if self.ended.is_none() {
             self.ended = match self.heard.try_recv() {
@@ -113,14 +113,14 @@ impl fmt::Debug for Watch {
     }
 }
 
-/// All watches of a verifier.
+/// The registry of a verifier's open watches.
 #[derive(Default)]
 pub(crate) struct Watches(Mutex<WatchList>);
 
 #[derive(Default)]
 struct WatchList {
     next: u64,
-    /// Whether the follower has ended.
+    /// Whether the follower has stopped.
     stopped: bool,
     watched: HashMap<u64, WatchEntry>,
     of_session: HashMap<SessionId, HashSet<u64>>,
@@ -137,7 +137,7 @@ struct WatchEntry {
     tell: oneshot::Sender<Reason>,
 }
 
-/// An entry among the watches. Dropping it removes the entry.
+/// Unregisters a watch when dropped.
 struct WatchHandle {
     watches: Arc<Watches>,
     number: u64,
@@ -150,14 +150,13 @@ impl Drop for WatchHandle {
 }
 
 impl Watches {
-    /// Watches an accepted JWT.
     pub(crate) fn watch(self: &Arc<Self>, verified: &Verified, core: &Core) -> Watch {
         let watch = match self.enter(verified) {
             Ok(watch) => watch,
             Err(reason) => return Watch::over(reason),
         };
-        // Look for revocations only after the watch is entered. A revocation that arrives later
-        // ends the watch, so none is missed.
+        // Look up revocations only after registering the watch, so that a concurrent revocation
+        // cannot be missed.
         if verified.0.clears != core.memory().clears() {
             return Watch::over(Reason::AnotherCluster);
         }
@@ -227,7 +226,7 @@ impl Watches {
         })
     }
 
-    /// Ends the watches that a revocation ends. The revocation must be in the memory already.
+    /// Ends the watches affected by `revocation`, which must already be stored.
     pub(crate) fn revoked(&self, revocation: &Revocation) {
         let mut inner = self.lock();
         match &revocation.scope {
@@ -252,21 +251,19 @@ impl Watches {
         }
     }
 
-    /// Ends all watches.
     pub(crate) fn end_all(&self, reason: Reason) {
         self.lock().end(reason, WatchList::numbers, |_| true);
     }
 
-    /// Ends the watches whose JWT has expired at `now_ms`, in milliseconds since the epoch. After a
-    /// gap of the feed, the list may lack the revocations of these JWTs, because it contains only
-    /// revocations of JWTs that may still be valid.
+    /// Ends the watches whose JWTs have expired by `now_ms`. This is needed after a gap in the
+    /// feed, because the revocation list only covers JWTs that may still be valid.
     pub(crate) fn gap(&self, now_ms: u64) {
         self.lock().end(Reason::Gap, WatchList::numbers, |it| {
             it.expires_at.saturating_mul(1000) <= now_ms
         });
     }
 
-    /// Ends all watches. Later ones end at once.
+    /// Ends all current and future watches.
     pub(crate) fn stop(&self) {
         self.lock().stopped = true;
         self.end_all(Reason::Stopped);

@@ -16,14 +16,13 @@ use std::io::{Error, Result};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The body of an authentication, with the same types as in the node.
+/// Mirrors the node's `authenticate` request type.
 #[derive(Deserialize)]
 struct AuthenticateBody {
     session_token: Option<String>,
     session_jwt: Option<String>,
 }
 
-/// The response to every request.
 #[derive(Clone)]
 struct Like {
     headers: Vec<(HeaderName, HeaderValue)>,
@@ -58,7 +57,7 @@ async fn answer(ask: web::Json<AuthenticateBody>, like: web::Data<Like>) -> Http
 }
 
 impl Like {
-    /// Reads a whole HTTP response. Leaves out the headers that actix-web writes by itself.
+    /// Parses an HTTP response, dropping the headers that actix-web adds automatically.
     fn read(text: &str) -> Option<Self> {
         let (head, body) = text.split_once("\r\n\r\n")?;
         let headers = head.lines().skip(1).filter_map(|line| {

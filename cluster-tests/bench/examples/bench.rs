@@ -1,4 +1,4 @@
-//! The `main` of `scripts/bench`; see [`cluster_bench`].
+//! Entry point for `scripts/bench`; see [`cluster_bench`].
 
 use clap::Parser as _;
 use cluster_bench::machine::disk;
@@ -7,7 +7,6 @@ use std::error::Error;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// The exit code for wrong usage, as in all programs of Curfew.
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
@@ -34,7 +33,6 @@ fn run(options: &BenchOptions) -> Result<ExitCode, Box<dyn Error>> {
     Ok(ExitCode::from(u8::from(report.has_failed())))
 }
 
-/// Checks what must be true before any program is started.
 fn check(options: &BenchOptions) -> Result<(), String> {
     if !watchdog::leads_its_group() {
         return Err("start it by scripts/bench, which ends all that is started here".to_owned());

@@ -1,4 +1,4 @@
-//! The `main` of `scripts/soak`; see [`cluster_bench::soak`].
+//! Entry point for `scripts/soak`; see [`cluster_bench::soak`].
 
 use clap::Parser as _;
 use cluster_bench::machine::disk;
@@ -7,7 +7,6 @@ use cluster_bench::watchdog;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use std::process::ExitCode;
 
-/// The exit code for wrong usage, as in all programs of Curfew.
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
@@ -25,7 +24,8 @@ fn main() -> ExitCode {
         let cluster = TestCluster::formed_as(plan.released(&options.node).under(&options.dir));
         let report = soak::run(&cluster, &options);
         print!("{report}");
-        // The script removes the data or keeps it. Dropping the cluster would first read all of it.
+        // Skip the cluster's destructor, which would read all of its data. The script handles
+        // cleanup.
         (1..=soak::NODES).for_each(|node| cluster.kill(node));
         std::mem::forget(cluster);
         report.has_passed()
@@ -37,7 +37,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// Checks what must be true before any program is started.
 fn check(options: &SoakOptions) -> Result<(), String> {
     if !watchdog::leads_its_group() {
         return Err("start it by scripts/soak, which ends all that is started here".to_owned());

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 const CONNECTIONS: usize = 128;
 
-/// Calls `request` once for each number below `count`, and collects what it returns, in no order.
-/// The first error ends the work.
+/// Calls `request` for each index in `0..count`, and collects the results in arbitrary order. Stops
+/// at the first error.
 pub(crate) fn send<C, T: Send>(
     count: u64,
     connect: impl Fn() -> io::Result<C> + Sync,

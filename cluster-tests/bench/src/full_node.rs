@@ -1,4 +1,4 @@
-//! One node with many sessions. Several rows share it, because filling it takes a minute.
+//! A node preloaded with sessions. Benchmarks share it because loading takes a minute.
 
 use super::NoFigure;
 use super::nodes::Nodes;
@@ -8,13 +8,12 @@ use super::rounds::Bench;
 use crate::machine::usage::{resident_bytes, wait_until_idle};
 use cluster_tests::rng::Rng;
 
-/// The number of sessions whose credentials are kept.
 const SAMPLE: u64 = 20_000;
 
 #[derive(Debug)]
 pub(crate) struct FullNode {
     pub(crate) nodes: Nodes,
-    /// Some of the sessions, from all parts of the store and in no order.
+    /// A shuffled, evenly distributed sample of the sessions.
     pub(crate) sample: Vec<Credentials>,
     /// Measured before any session was used.
     pub(crate) bytes_per_session: f64,
@@ -41,7 +40,7 @@ impl FullNode {
     }
 }
 
-/// The resident memory of a single node, once it is idle.
+/// Waits for the node to become idle, and returns its resident memory.
 pub(crate) fn idle_memory_bytes(nodes: &Nodes) -> Result<f64, NoFigure> {
     wait_until_idle(&nodes.pids());
     let bytes = resident_bytes(nodes.pid(1));

@@ -1,12 +1,13 @@
-//! The driver for `scripts/bench`. It compares Curfew with a peer: other software that is measured
-//! on the same machine in the same run. Its `main` is in `examples/bench.rs`.
+//! The driver for `scripts/bench`. It compares Curfew with a peer: other software measured on the
+//! same machine in the same run. The entry point is `examples/bench.rs`.
 //!
-//! - `rows` contains the measurements, `rounds` alternates between Curfew and the peer, and
+//! - `benchmarks` contains the measurements, `rounds` alternates between Curfew and the peer, and
 //!   `report` builds the table.
-//! - `nodes` starts Curfew, and `peers` starts the other software.
-//! - `wrk`, `session_store`, and `crowd` send requests.
-//! - [`revocations`] runs `curfew bench revocation`. [`fleet`] runs verifiers that lose their node.
-//! - `program` starts and stops processes. [`machine`] reads system statistics.
+//! - `cluster` starts Curfew, and `peers` starts the other software.
+//! - `wrk`, `session_store`, and `parallel` send requests.
+//! - [`revocations`] runs `curfew bench revocation`. [`fleet`] runs verifiers for the failover
+//!   benchmark.
+//! - `child_process` manages processes. [`machine`] reads system statistics.
 //!
 //! [`soak`] is the driver for `scripts/soak`.
 
@@ -42,13 +43,12 @@ pub use rows::measure;
 use serde::Serialize;
 use std::fmt;
 
-/// Why a row has no figure.
+/// The reason that a benchmark produced no result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NoFigure {
-    /// The peer, or a tool, is not installed.
+    /// A required program is not installed.
     Skipped(String),
-    /// The measurement failed.
     Failed(String),
 }
 

@@ -27,8 +27,8 @@ pub(crate) struct Line {
 struct PeerFigure {
     name: &'static str,
     figure: RoundSpread,
-    /// Curfew's figure divided by the peer's, round by round. A machine that becomes slower affects
-    /// both figures of a round.
+    /// Curfew's result divided by the peer's. Computed per round, so that changes in machine speed
+    /// cancel out.
     ratio: RoundSpread,
 }
 
@@ -42,7 +42,7 @@ impl Line {
         }
     }
 
-    /// Adds the peer's figures of the same rounds.
+    /// Adds the peer's results for the same rounds.
     pub(crate) fn beside(mut self, name: &'static str, rounds: Vec<f64>) -> Self {
         let pairs = self.curfew.rounds.iter().zip(&rounds);
         let ratio = spread(pairs.map(|(curfew, peer)| curfew / peer).collect());

@@ -1,4 +1,4 @@
-//! Curfew's side of a comparison: a cluster that runs the measured binary with default settings.
+//! The Curfew cluster under test, with default settings.
 
 use super::options::BenchOptions;
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -63,13 +63,12 @@ impl Drop for Nodes {
     fn drop(&mut self) {
         for id in self.running() {
             self.kill(id);
-            // The script removes what remains.
+            // The script cleans up any leftovers.
             let _ = std::fs::remove_dir_all(self.data_dir(id));
         }
     }
 }
 
-/// The address of a node's `api` listener.
 pub(crate) fn api(cluster: &TestCluster, id: u64) -> SocketAddr {
     let address = cluster.api(id).parse();
     address.expect("the harness gives addresses in numbers")

@@ -1,4 +1,4 @@
-//! The options of `scripts/bench`, and the sizes that follow from them.
+//! Command-line options for `scripts/bench`.
 
 use clap::{Parser, ValueEnum, value_parser};
 use serde::Serialize;
@@ -59,7 +59,6 @@ pub struct BenchOptions {
 }
 
 impl BenchOptions {
-    /// The time after which the run must have hung.
     #[must_use]
     pub fn bound(&self) -> Duration {
         Duration::from_secs(900 + self.rounds() * 400 + self.sessions() / 1_000)
@@ -79,7 +78,7 @@ impl BenchOptions {
         self.sessions.unwrap_or(self.size(1_000_000, 20_000))
     }
 
-    /// Chooses between the size for a full run and that for `--quick`.
+    /// Selects a workload size depending on `--quick`.
     pub(crate) fn size(&self, full: u64, quick: u64) -> u64 {
         if self.quick { quick } else { full }
     }

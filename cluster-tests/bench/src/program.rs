@@ -1,5 +1,5 @@
-//! Starts child processes. Each is killed when its value is dropped, or otherwise along with the
-//! process group that `scripts/bench` creates.
+//! Child processes that are killed on drop. As a fallback, `scripts/bench` kills the whole process
+//! group.
 
 use super::NoFigure;
 use cluster_tests::clock::{now_us, park};
@@ -13,7 +13,6 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 const UP_WITHIN: Duration = Duration::from_secs(20);
 
-/// A running program.
 #[derive(Debug)]
 pub(crate) struct Program {
     child: Child,
@@ -22,7 +21,7 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// Starts the process, writing its output to `<folder>/<name>.log`.
+    /// Starts the process, writing its output to `<dir>/<name>.log`.
     pub(crate) fn start(
         name: &str,
         folder: &Path,
@@ -98,7 +97,7 @@ impl Drop for Program {
     }
 }
 
-/// Skips the row if `program` is not on `PATH`. `package` is its Debian package.
+/// Skips the benchmark if `program` is not on `PATH`. `package` is its Debian package.
 pub(crate) fn require(program: &str, package: &str) -> Result<(), NoFigure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&path).any(|folder| folder.join(program).is_file()) {
@@ -109,14 +108,14 @@ pub(crate) fn require(program: &str, package: &str) -> Result<(), NoFigure> {
     )))
 }
 
-/// Free addresses on loopback.
+/// Returns unused loopback addresses.
 pub(crate) fn free_addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
     let _turn = cluster_tests::binary::no_start();
     let listeners = cluster_tests::cluster::hold_addresses(count);
     listeners.iter().map(TcpListener::local_addr).collect()
 }
 
-/// Raises this process' limit of open files as far as it may, and returns the limit.
+/// Raises the soft limit to the hard limit, and returns the new value.
 pub(crate) fn allow_many_files() -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

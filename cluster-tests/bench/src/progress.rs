@@ -2,26 +2,23 @@
 
 use cluster_tests::clock::now_us;
 
-/// Prints the progress of a run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProgressPrinter {
     began_us: u64,
 }
 
 impl ProgressPrinter {
-    /// Begins to count the seconds.
     pub(crate) fn begin() -> Self {
         Self { began_us: now_us() }
     }
 
-    /// Prints one line.
     pub(crate) fn say(&self, what: &str) {
         let seconds = (now_us() - self.began_us) / 1_000_000;
         eprintln!("[{seconds:4} s] {what}");
     }
 }
 
-/// A whole number with commas between the thousands: 1,234,567.
+/// Formats a number as `1,234,567`.
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

@@ -1,11 +1,10 @@
-//! Polls many sockets for readability, for the benchmark and soak load generators. They take
-//! measurements only on Linux.
+//! Polls sockets for readability. Supported only on Linux.
 
 use std::io;
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// A set of sockets, each with a number.
+/// A set of sockets, each identified by an index.
 #[cfg(target_os = "linux")]
 #[derive(Debug)]
 pub(crate) struct ReadableSockets(std::os::fd::OwnedFd);
@@ -27,7 +26,7 @@ impl ReadableSockets {
         let _ = rustix::event::epoll::delete(&self.0, socket);
     }
 
-    /// Waits for sockets that can be read, and adds their numbers to `ready`. A signal ends the wait.
+    /// Waits for readable sockets and appends their indexes to `ready`. Returns early on a signal.
     pub(crate) fn wait(&self, longest: Option<Duration>, ready: &mut Vec<usize>) -> io::Result<()> {
         use rustix::event::{Timespec, epoll};
         let longest = longest.and_then(|it| Timespec::try_from(it).ok());
@@ -41,7 +40,7 @@ impl ReadableSockets {
     }
 }
 
-/// Other systems have no such set.
+/// A stub for platforms without epoll.
 #[cfg(not(target_os = "linux"))]
 #[derive(Debug)]
 pub(crate) struct ReadableSockets(std::convert::Infallible);

@@ -6,7 +6,7 @@ use super::options::Row;
 use serde::Serialize;
 use std::fmt;
 
-/// The report names each row in which the host took more of the processor time than this.
+/// Benchmarks with more CPU steal time than this are flagged in the report.
 const STEAL_PERCENT_MAX: f64 = 5.0;
 
 /// The results of a run. `Display` writes them as Markdown.
@@ -29,7 +29,7 @@ pub(crate) struct RowResult {
 }
 
 impl BenchReport {
-    /// Whether any row has failed. A skipped row has not.
+    /// Skipped benchmarks don't count as failures.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         let mut reasons = self.rows.iter().filter_map(|it| it.no_figure.as_ref());

@@ -13,7 +13,6 @@ pub(crate) const AUTHENTICATE: &str = "/v1/sessions/authenticate";
 pub(crate) const REFRESH: &str = "/v1/sessions/refresh";
 pub(crate) const REVOKE: &str = "/v1/sessions/revoke";
 
-/// A started session and its credentials.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Credentials {
     pub(crate) session_id: String,
@@ -21,7 +20,7 @@ pub(crate) struct Credentials {
     pub(crate) jwt: String,
 }
 
-/// The credentials in the body of a response. A missing one is empty.
+/// Missing fields default to empty strings.
 pub(crate) fn credentials(body: &str) -> Credentials {
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     let text = |it: &Value| it.as_str().unwrap_or_default().to_owned();
@@ -46,7 +45,6 @@ pub fn backdated(token: &str) -> String {
     format!("cft_{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// The `api` listener of a node, and an API key for it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NodeApi<'a> {
     pub(crate) at: SocketAddr,
@@ -58,7 +56,7 @@ impl NodeApi<'_> {
         post(self.at, route, Some(self.key), &body.to_string())
     }
 
-    /// Starts `count` sessions, each for another user. Returns about `keep` of them, chosen evenly.
+    /// Starts one session for each of `count` users, and returns an evenly spaced sample.
     pub(crate) fn start_sessions(
         self,
         users: &str,
@@ -74,7 +72,7 @@ impl NodeApi<'_> {
         crowd::send(count, || Wire::open(self.at), start)
     }
 
-    /// Returns a JWT for each session. More than half of its lifetime is left.
+    /// Returns a JWT for each session, with more than half of its lifetime remaining.
     pub(crate) fn current_jwts(self, sessions: &[Credentials]) -> Result<Vec<String>, NoFigure> {
         let authenticate = |wire: &mut Wire, nth: u64| {
             let body = json!({"session_token": sessions[nth as usize].token});
@@ -90,7 +88,7 @@ pub(crate) fn succeed(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFi
     require_success(wire.ask(request)?)
 }
 
-/// Repeats the request while the node is overloaded. This is only for requests that are not timed.
+/// Retries while the node is overloaded. Don't use this for timed requests.
 pub(crate) fn succeed_with_retries(wire: &mut Wire, request: &[u8]) -> Result<WireReply, NoFigure> {
     let reply = wait_for("a status other than 503", || match wire.ask(request) {
         Ok(reply) if reply.status == 503 => None,

@@ -8,17 +8,14 @@ use serde::Deserialize;
 use std::process::Command;
 use std::time::Duration;
 
-/// Revocations are so rare that the verifiers acknowledge one before the next is sent.
+/// Low enough that verifiers acknowledge each revocation before the next is sent.
 pub(crate) const PER_SECOND: u64 = 2;
-/// The time limit for connecting the verifiers.
 const CONNECT_WITHIN: Duration = Duration::from_secs(60);
 
-/// How long the revocations of one run took to reach their last verifier.
+/// The time for a revocation to reach all verifiers.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 pub struct Delays {
-    /// The median.
     pub p50_ms: f64,
-    /// The slowest revocation.
     pub max_ms: f64,
 }
 
@@ -32,10 +29,10 @@ struct CommandReport {
 }
 
 impl Delays {
-    /// Reads the JSON of the command.
+    /// Parses the command's JSON report.
     ///
     /// # Errors
-    /// When the command calls its figures invalid. They may then lack the slowest revocations.
+    /// Fails if the report is marked invalid, because it may omit the slowest revocations.
     pub fn parse(json: &str) -> Result<Self, NoFigure> {
         let report: CommandReport = serde_json::from_str(json)?;
         if report.valid {

@@ -10,7 +10,7 @@ use cluster_tests::clock::now_us;
 
 const WARM_UP_SECONDS: u64 = 1;
 
-/// What every row needs.
+/// Context shared by all benchmarks.
 #[derive(Debug)]
 pub(crate) struct Bench<'a> {
     pub(crate) options: &'a BenchOptions,
@@ -23,7 +23,7 @@ pub(crate) enum Side {
     Peer,
 }
 
-/// One measurement of one side.
+/// A single measurement of either Curfew or the peer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Turn {
     pub(crate) side: Side,
@@ -32,7 +32,7 @@ pub(crate) struct Turn {
     pub(crate) seconds: u64,
 }
 
-/// The results of both sides, without the warm-up.
+/// Results for both sides, excluding the warm-up.
 #[derive(Debug)]
 pub(crate) struct Rounds<T> {
     peer_name: &'static str,
@@ -41,8 +41,8 @@ pub(crate) struct Rounds<T> {
 }
 
 impl Bench<'_> {
-    /// A long warm-up of Curfew before rounds of writes. Snapshots and the upkeep of the tables cost
-    /// nothing in the first seconds of a load.
+    /// Returns a long warm-up trial for write benchmarks, because snapshot and compaction costs
+    /// appear only under sustained load.
     pub(crate) fn lasting_turn(&self) -> Turn {
         let seconds = self.options.size(60, 3);
         self.progress.say(&format!("  {seconds} s of load"));
@@ -53,7 +53,7 @@ impl Bench<'_> {
         }
     }
 
-    /// Measures both sides in turn. Before each turn, it waits until the processes `pids` are idle.
+    /// Measures the two sides alternately, waiting for `pids` to become idle before each trial.
     pub(crate) fn alternate<T>(
         &self,
         peer_name: &'static str,
@@ -102,7 +102,7 @@ impl<T> Rounds<T> {
     }
 }
 
-/// Times one request after the other, until the turn or the requests end. Returns the median.
+/// Sends requests sequentially until the trial ends or none remain, and returns the median latency.
 pub(crate) fn median_ms<R>(
     turn: Turn,
     requests: impl IntoIterator<Item = R>,

@@ -1,4 +1,4 @@
-//! Reads and writes the sessions of a web framework, in Redis or at the `redis` listener of a node.
+//! A session store workload that runs against Redis or Curfew's Redis-compatible endpoint.
 
 use super::program::Program;
 use super::rounds::{Side, Turn, median_ms};
@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub(crate) const DATA_BYTES: usize = 500;
-/// redis-benchmark replaces this with a random number of 12 digits.
+/// redis-benchmark replaces this with a random 12-digit number.
 pub(crate) const RANDOM: &str = "__rand_int__";
 /// A prime that spreads the writes over the sessions.
 const STRIDE: u64 = 7_919;
@@ -27,7 +27,7 @@ pub(crate) struct SessionStore<'a> {
 }
 
 impl SessionStore<'_> {
-    /// Stores all sessions, and checks that no limit has ended any of them.
+    /// Stores all sessions, and checks that none was evicted.
     pub(crate) fn fill(self) -> Result<(), NoFigure> {
         let store = |client: &mut RedisClient, nth| {
             let number = format!("{nth:012}");
@@ -46,8 +46,8 @@ impl SessionStore<'_> {
         }
     }
 
-    /// The median time of a read by one client. redis-benchmark reports times in steps of 8
-    /// microseconds, which is too coarse for that.
+    /// Measures the median read latency for one client. redis-benchmark's 8 µs resolution is too
+    /// coarse for this.
     pub(crate) fn read_ms(self, turn: Turn) -> Result<f64, NoFigure> {
         let mut client = self.connect()?;
         let numbers = (0..self.sessions).cycle();
@@ -58,8 +58,8 @@ impl SessionStore<'_> {
         })
     }
 
-    /// Changes sessions during the turn. At Redis, each write also waits until a replica has it.
-    /// Returns the number of writes.
+    /// Updates sessions until the trial ends, and returns the number of writes. On Redis, each
+    /// write waits for one replica.
     pub(crate) fn write(self, turn: Turn, clients: u64) -> Result<u64, NoFigure> {
         let (writes, began_us) = (AtomicU64::new(0), now_us());
         let write_on = |mut client: RedisClient| {
@@ -85,8 +85,8 @@ impl SessionStore<'_> {
         Ok(writes.into_inner())
     }
 
-    /// Sends a command with redis-benchmark, which fails at the first error response. Returns the
-    /// requests per second.
+    /// Runs a command with redis-benchmark, and returns requests per second. Fails on any error
+    /// reply.
     pub(crate) fn benchmark(
         self,
         folder: &Path,
@@ -121,7 +121,6 @@ pub(crate) fn key(number: &str) -> String {
     format!("sess:{number}")
 }
 
-/// The second cell of the last line.
 fn per_second(csv: &str) -> Option<f64> {
     csv.lines().last()?.split('"').nth(3)?.parse().ok()
 }

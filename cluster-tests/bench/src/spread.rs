@@ -1,20 +1,18 @@
-//! The median and the spread of several values.
+//! Summary statistics.
 
 use serde::Serialize;
 
-/// The results of several rounds.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct RoundSpread {
-    /// For an even number of rounds, the mean of the two values in the middle.
     pub(crate) median: f64,
     pub(crate) min: f64,
     pub(crate) max: f64,
-    /// All values, in the order of the rounds.
+    /// The raw values, in their original order.
     pub(crate) rounds: Vec<f64>,
 }
 
 impl RoundSpread {
-    /// `None` if there are no rounds.
+    /// Returns `None` if `rounds` is empty.
     pub(crate) fn from_rounds(rounds: Vec<f64>) -> Option<Self> {
         let mut sorted = rounds.clone();
         sorted.sort_by(f64::total_cmp);

@@ -7,15 +7,14 @@ use std::time::Duration;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Whether this process leads its own process group, as it does when `scripts/bench` starts it.
-/// Then a signal to the group reaches every program that was started.
+/// `scripts/bench` makes this process a group leader, so that one signal reaches all of its
+/// children.
 #[must_use]
 pub fn leads_its_group() -> bool {
     getpgrp() == getpid()
 }
 
-/// Starts a thread that kills the process group, this process included, after `bound` or when the
-/// parent process is gone.
+/// Spawns a thread that kills the entire process group after `timeout` or when the parent exits.
 pub fn watch(bound: Duration) {
     let (parent, until) = (
         getppid(),
@@ -32,7 +31,7 @@ pub fn watch(bound: Duration) {
             } else if getppid() == parent {
                 continue;
             }
-            // Ignore an error: no process is left that could handle it.
+            // Nothing more can be done if this fails.
             let _ = kill_process_group(getpgrp(), Signal::KILL);
         }
     });

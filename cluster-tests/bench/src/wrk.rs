@@ -9,13 +9,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// In a single request, wrk's script replaces this with another number of the same length each time.
+/// When replaying a single request, the wrk script replaces this with a unique number of the same
+/// width.
 pub(crate) const UNIQUE: &str = "############";
 const THREADS: &str = "2";
 /// How much longer than planned a run may take.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// wrk with a number of clients. Each client sends one request at a time.
+/// A wrk runner. Each client sends one request at a time.
 #[derive(Debug)]
 pub(crate) struct Wrk<'a> {
     folder: &'a Path,
@@ -30,7 +31,7 @@ pub(crate) struct WrkResult {
     p99_us: u64,
     /// Responses with a status of 400 or more.
     refused: u64,
-    /// Timeouts, and connections that failed.
+    /// Timeouts and connection errors.
     unanswered: u64,
 }
 
@@ -41,7 +42,7 @@ impl<'a> Wrk<'a> {
         Ok(Self { folder, clients })
     }
 
-    /// Sends the requests again and again during the turn. Every response must be a success.
+    /// Replays the requests until the trial ends. Fails if any request fails.
     pub(crate) fn run(
         &self,
         turn: Turn,

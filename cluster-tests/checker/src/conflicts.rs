@@ -7,7 +7,8 @@ use crate::rules::*;
 use crate::values::may_end;
 use std::collections::BTreeSet;
 
-/// A save never restores the session that its caller read, and only a late save is dropped.
+/// Checks that a save never restores a session that ended after the caller read it, and that only
+/// such late saves are dropped.
 pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
     let writes = possible_writes(history);
     let loaded = history.calls.iter().filter_map(|call| match call.response {
@@ -39,7 +40,8 @@ pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
     }
 }
 
-/// An empty key has no version, so it counts as unchanged if it was set and then cleared again.
+/// Checks that transactions fail if their watched key changed. An absent key has no version, so
+/// setting and then clearing it is not a change.
 pub(crate) fn check_transactions(history: &History, report: &mut Report) {
     let writes = possible_writes(history);
     for (number, read) in &history.probes.watches {
@@ -70,7 +72,7 @@ enum Key {
 }
 
 impl Key {
-    /// Whether a write certainly stored a value under the key.
+    /// Returns whether `write` definitely stored a value under this key.
     fn is_set_by(self, write: &Call) -> bool {
         let request = match self {
             Self::Stored(key) => Request::Save(key),
@@ -79,7 +81,8 @@ impl Key {
         write.request == request && matches!(write.response, Response::Done { count: 1.., .. })
     }
 
-    /// Whether a write certainly removed any value that the key had. A cutoff may have spared it.
+    /// Returns whether `write` definitely cleared this key. Cutoffs are excluded because the
+    /// session may be newer than the cutoff.
     fn is_cleared_by(self, write: &Call) -> bool {
         let is_cutoff = matches!(write.request, Request::Revoke(Reach::Before(_)));
         self.may_be_cleared_by(write) && write.is_acknowledged() && !is_cutoff
@@ -92,7 +95,7 @@ impl Key {
         }
     }
 
-    /// Whether the key may have lost a value after the entry at `index` and before `last`.
+    /// Returns whether the key may have been cleared after log entry `index` and before `last`.
     fn may_be_cleared_between(
         self,
         index: u64,
@@ -115,7 +118,7 @@ fn possible_writes(history: &History) -> Vec<&Call> {
     writes.filter(|write| write.may_be_applied()).collect()
 }
 
-/// The writes that are known to follow the entry at `index` and to precede `last` in the log.
+/// Returns the writes known to be after `index` and before `last` in the log.
 fn between<'a>(index: u64, last: &Call, writes: &[&'a Call]) -> impl Iterator<Item = &'a Call> {
     let writes = writes.iter().copied();
     writes.filter(move |write| Some(index) < write.index() && write.index() < last.index())

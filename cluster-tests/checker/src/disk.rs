@@ -1,4 +1,5 @@
-//! A leader with a full disk rejects writes that add data, but not revocations or deletions.
+//! Checks that a leader with a full disk rejects writes that add data, but still accepts
+//! revocations and deletions.
 
 use crate::history::{Call, History, Request};
 use crate::probes::{DiskChange, Probes};
@@ -43,8 +44,8 @@ fn check_growth(probes: &Probes, call: &Call, report: &mut Report) {
     }
 }
 
-/// The change that filled the disk of the leader that proposed a write. The disk must have been
-/// full throughout the call, because the leader may have admitted the write at any point in it.
+/// Returns the event that filled the proposing leader's disk, if the disk stayed full for the
+/// entire call. The leader may have admitted the write at any point during the call.
 fn full_leader_disk(probes: &Probes, call: &Call) -> Option<DiskChange> {
     let leader = *probes.leaders.get(probes.terms.get(&call.index()?)?)?;
     (probes.disk_changes.iter().copied().rev())

@@ -1,5 +1,5 @@
-//! Sessions and values expire exactly when their TTL has elapsed. These rules compare cluster
-//! times, so they need no tolerance for incorrect clocks.
+//! Checks that sessions and values expire exactly when their TTL elapses. These rules compare
+//! cluster times, so they need no tolerance for clock skew.
 
 use crate::history::{Call, CallNumber, History, Request, Response, Verdict};
 use crate::probes::TtlRead;
@@ -55,8 +55,9 @@ pub(crate) fn check_values(history: &History, report: &mut Report) {
     }
 }
 
-/// The last write or conversion before a read, or `None` if an unknown outcome leaves that open. A
-/// conversion can turn a value into an anonymous session, which may be evicted at any time.
+/// Returns the last write or conversion before a read, or `None` if an unknown outcome makes that
+/// ambiguous. A conversion can turn a value into an anonymous session, which may be evicted at any
+/// time.
 fn last_write(history: &History, read: &TtlRead, conversions: &[&Call]) -> Option<CallNumber> {
     let candidates = (history.probes.ttl_writes.iter())
         .filter(|(_, write)| write.key == read.key)
@@ -67,8 +68,8 @@ fn last_write(history: &History, read: &TtlRead, conversions: &[&Call]) -> Optio
     last.index().map(|_| last.number)
 }
 
-/// The bounds of a value's expiry, or `None` if the call is not an acknowledged write with a TTL.
-/// Stamps never decrease, so an unrecorded one lies between its recorded neighbors.
+/// Returns bounds on a value's expiry time, or `None` if the call is not an acknowledged write with
+/// a TTL. Log timestamps never decrease, so an unrecorded one lies between its recorded neighbors.
 fn expiry_ms(history: &History, write: CallNumber) -> Option<RangeInclusive<u64>> {
     let (probes, index) = (&history.probes, history.calls[write].index()?);
     let ttl_ms = probes.ttl_writes.get(&write)?.ttl_ms;

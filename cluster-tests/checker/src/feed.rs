@@ -1,4 +1,4 @@
-//! The feed delivers every revocation, in order and exactly once (G8).
+//! Checks that the feed delivers every revocation in order and exactly once (G8).
 
 use crate::history::{Call, FeedEvent, History, Reach, Request, Response};
 use crate::report::Violation;
@@ -34,7 +34,7 @@ pub fn check_feed(
     violations
 }
 
-/// The log indexes of the acknowledged writes that must appear in the feed.
+/// Returns the log indexes of the acknowledged writes that must appear in the feed.
 pub(crate) fn acknowledged(history: &History) -> impl Iterator<Item = u64> {
     let revocations = history
         .calls
@@ -43,8 +43,9 @@ pub(crate) fn acknowledged(history: &History) -> impl Iterator<Item = u64> {
     revocations.filter_map(Call::index)
 }
 
-/// A revocation must advance the position. Other events must not lower it, because a subscriber that
-/// resumed there would receive revocations twice. The stream owes nothing up to its first position.
+/// Checks a stream for gaps and reordering after its first position. A revocation must advance the
+/// position, and no event may lower it, because a subscriber resuming there would receive
+/// duplicates.
 fn check_stream(stream: &[FeedEvent], known: &BTreeSet<u64>, violations: &mut Vec<Violation>) {
     let revocations = stream.iter().filter(|event| event.revocation.is_some());
     let received: BTreeSet<u64> = revocations.filter_map(|event| event.position).collect();
@@ -75,7 +76,8 @@ fn violation(rule: &'static str, events: &[&FeedEvent]) -> Violation {
     Violation { rule, evidence }
 }
 
-/// An anonymous session has no JWT, and only the first withdrawal of a key has an effect.
+/// Returns whether a call invalidates any JWTs. Anonymous sessions have none, and only the first
+/// withdrawal of a key has an effect.
 fn revokes_jwts(history: &History, call: &Call) -> bool {
     let has_user = |session: usize| matches!(history.calls[session].request, Request::Start(new) if new.user.is_some());
     let has_ended_some = matches!(call.response, Response::Done { count: 1.., .. });

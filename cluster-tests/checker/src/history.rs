@@ -1,16 +1,16 @@
 //! The history model: what clients requested and observed.
 //!
-//! Sessions, users, signing keys and stored keys are numbers here. A session has the number of the call
-//! that tried to start it, and a saved value that of the call that tried to save it.
+//! Sessions, users, signing keys, and stored keys are identified by numbers. A session or saved
+//! value uses the number of the call that tried to create it.
 
 use crate::probes::Probes;
 use std::fmt;
 
-/// The place of a call in the history.
+/// The index of a call in the history.
 pub type CallNumber = usize;
 
-/// A timestamp of the one clock that all clients share. If two timestamps are equal, their order is
-/// unknown.
+/// A timestamp from the clock that all clients share. Events with equal timestamps have no known
+/// order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Time {
     /// Microseconds since an arbitrary origin.
@@ -33,27 +33,27 @@ impl Time {
     }
 }
 
-/// Who was asked.
+/// The node or verifier that a call was sent to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Place {
-    /// The node with this id.
     Node(u64),
-    /// The verifier on this host after so many restarts. It keeps nothing, so each restart makes another one.
+    /// A verifier, identified by host and restart count. Verifiers persist nothing, so each restart
+    /// creates a new one.
     Verifier(u8, u32),
 }
 
-/// A new session.
+/// The parameters for starting a session.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct NewSession {
-    /// `None`: a visitor.
+    /// `None` for an anonymous session.
     pub user: Option<u64>,
-    /// Its lifetime, if that ends within a simulation.
+    /// The TTL, if it is short enough to elapse during a simulation.
     pub ttl_ms: Option<u64>,
-    /// The session of the staff member who acts as the user.
+    /// The session of the staff member who is impersonating the user.
     pub actor: Option<CallNumber>,
     /// The session that this login replaces.
     pub earlier: Option<CallNumber>,
-    /// The second in which the user has logged in at the provider.
+    /// When the user logged in at the identity provider, in seconds.
     pub linked_at: Option<u64>,
     /// The first call with the same idempotency key, which may be this one.
     pub retries: Option<CallNumber>,
@@ -61,87 +61,80 @@ pub struct NewSession {
     pub is_unidentified: bool,
 }
 
-/// What a revocation ends.
+/// The sessions or JWTs that a revocation applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Reach {
-    /// One session.
     Session(CallNumber),
-    /// The sessions of a user, except one.
+    /// All of a user's sessions, with one optional exception.
     User(u64, Option<CallNumber>),
-    /// The sessions that started before this time. Any scale that orders the starts will do.
+    /// All sessions started before this time. The unit is arbitrary as long as it preserves start
+    /// order.
     Before(u64),
-    /// The sessions of a user who logged in at the provider up to this second.
+    /// A user's sessions whose provider login was at or before the given time, in seconds.
     Linked(u64, u64),
-    /// The JWTs of a signing key.
+    /// All JWTs signed with this key.
     SigningKey(usize),
 }
 
-/// A key under which an application stores a session, and the user of its values.
+/// The key of a stored session, and the user who owns it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StoredKey {
-    /// The number of the key.
     pub number: u64,
-    /// The user.
     pub user: u64,
     /// The session, if the key only ever holds one.
     pub session: Option<CallNumber>,
 }
 
-/// What a JWT was made from.
+/// The properties of a JWT that determine whether it is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct JwtFacts {
-    /// The session.
     pub session: CallNumber,
-    /// The version of that session.
+    /// The session version when the JWT was issued.
     pub version: u64,
     /// The signing key.
     pub key: usize,
-    /// Whether the JWT is certainly not expired, whatever the clocks of the nodes show.
+    /// Whether the JWT is unexpired even under worst-case clock skew.
     pub is_young: bool,
 }
 
-/// What a caller asked.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Request {
-    /// Start a session.
     Start(NewSession),
-    /// Put the number of this call into the claims of a session, and refuse its older JWTs.
+    /// Write this call's number into a session's claims and invalidate its older JWTs.
     Change(CallNumber),
-    /// End sessions, or withdraw a signing key.
+    /// Revoke sessions or withdraw a signing key.
     Revoke(Reach),
-    /// Wait until the write of this call holds everywhere.
+    /// Wait until the given write has taken effect everywhere.
     Confirm(CallNumber),
-    /// Look a session up, with a barrier or under the lease.
+    /// Look up a session.
     Read {
-        /// The session.
         session: CallNumber,
-        /// Whether it asks for a barrier.
+        /// Whether the read uses a barrier instead of the node's lease.
         is_strict: bool,
     },
     /// List all sessions of a user, including ended ones, with a barrier.
     List(u64),
-    /// Verify a JWT.
     Verify(JwtFacts),
     /// Store the number of this call under a key.
     Save(StoredKey),
-    /// End the session under a key.
+    /// Delete the session stored under a key.
     Remove(StoredKey),
-    /// Do both in a transaction: remove the first key, and save under the second.
+    /// Atomically remove the first key and save under the second.
     Move(StoredKey, StoredKey),
     /// Read the value under a key, with a barrier.
     Load(StoredKey),
-    /// Add 1 to the counter. The response has the new count.
+    /// Increment the counter and return its new value.
     Count,
-    /// Take the lock if it is free. The response counts 1 if it was.
+    /// Try to acquire the lock. The response's `count` is 1 on success.
     Lock,
-    /// Delete the lock, if it is still as the node knows it.
+    /// Release the lock, unless it has changed since the node read it.
     Unlock,
-    /// A command that ends no session before its time.
+    /// Any other command. It must not end a session early.
     Other(&'static str),
 }
 
 impl Request {
-    /// Whether it asks for an entry in the log.
+    /// Returns whether the request proposes a log entry.
     #[must_use]
     pub fn is_write(&self) -> bool {
         !matches!(
@@ -151,89 +144,80 @@ impl Request {
     }
 }
 
-/// What a node shows of a session.
+/// A session record as returned by a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SeenSession {
-    /// The log index of its start.
+    /// The index of the log entry that started the session.
     pub rev: u64,
-    /// The time of its start, on the scale of [`Reach::Before`].
+    /// The start time, in the same unit as [`RevokeScope::Before`].
     pub started_at: u64,
-    /// The version of its record.
     pub version: u64,
-    /// The change that its claims show.
+    /// The call that last changed the session's claims.
     pub change: Option<CallNumber>,
 }
 
-/// What a node or a verifier says of a session.
+/// The result of validating a session or JWT.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Verdict {
-    /// It is accepted.
     Active,
-    /// It was revoked, or a newer session has evicted it.
+    /// The session was revoked, or evicted by a newer one.
     Revoked,
-    /// It has expired, or its JWT has.
+    /// The session or its JWT has expired.
     Expired,
-    /// The node does not know it.
     NotFound,
-    /// The JWT is from before a change.
+    /// The session has changed since the JWT was issued.
     Changed,
-    /// The key of the JWT was withdrawn.
+    /// The JWT's signing key was withdrawn.
     KeyWithdrawn,
-    /// The verifier calls the JWT invalid, or does not know its key.
+    /// The JWT is invalid or was signed with an unknown key.
     Invalid,
 }
 
-/// What a caller saw.
+/// The outcome of a call, as observed by the client.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Response {
-    /// No response came, or it says that the write may have been done.
+    /// No response arrived, or the response left the write's outcome unknown.
     Unknown,
     /// The node or verifier is unavailable. A write was definitely not applied.
     Unavailable,
-    /// The cluster has decided against the write.
     Refused,
-    /// The write was done in this entry.
+    /// The write was applied at a known log index.
     Done {
-        /// The log index of the entry.
         index: u64,
-        /// How many sessions it has ended, or the version of what it has stored.
+        /// The number of sessions revoked, or the version of the stored value.
         count: u64,
-        /// The session that it has started or changed.
+        /// The session that the write started or changed.
         session: Option<SeenSession>,
     },
     /// The write was applied, but the response has no log index, as in the Redis protocol.
     Acknowledged,
-    /// An earlier call with the same idempotency key has started this session.
+    /// An earlier call with the same idempotency key already started this session.
     Replayed(CallNumber),
-    /// The write holds everywhere.
+    /// The write has taken effect everywhere.
     Confirmed,
-    /// The verdict about a session or a JWT.
     Verdict(Verdict, Option<SeenSession>),
-    /// The value under a key. A number that is not in the history is a value that no client saved.
+    /// The save whose value was read, if any. An out-of-range number means that no client saved the
+    /// value.
     Value(Option<CallNumber>),
-    /// The number of listed sessions whose ID no start has returned.
+    /// The number of listed sessions whose IDs were never returned by a start request.
     Unidentified(usize),
 }
 
-/// One request with its response.
+/// A request and its response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Call {
-    /// Its place in the history.
     pub number: CallNumber,
-    /// Who was asked.
     pub place: Place,
-    /// What was asked.
     pub request: Request,
-    /// What the caller saw.
     pub response: Response,
-    /// When the node or the verifier began with it.
+    /// When the node or verifier began processing the request.
     pub began: Time,
-    /// When the response came; the latest time if none came.
+    /// When the response arrived, or [`Time::NEVER`] if none did.
     pub ended: Time,
 }
 
 impl Call {
-    /// The log index of a write that was acknowledged.
+    /// Returns the log index of an acknowledged write.
     #[must_use]
     pub fn index(&self) -> Option<u64> {
         match self.response {
@@ -242,7 +226,6 @@ impl Call {
         }
     }
 
-    /// Whether the client was told that a write was applied.
     #[must_use]
     pub fn is_acknowledged(&self) -> bool {
         matches!(
@@ -251,13 +234,12 @@ impl Call {
         )
     }
 
-    /// Whether a write was applied, or its outcome is unknown.
+    /// Returns whether the write was acknowledged or has an unknown outcome.
     #[must_use]
     pub fn may_be_applied(&self) -> bool {
         self.is_acknowledged() || self.response == Response::Unknown
     }
 
-    /// Whether this is a session read with a barrier.
     pub(crate) fn is_strict(&self) -> bool {
         matches!(
             self.request,
@@ -292,18 +274,15 @@ pub struct FeedEvent {
     pub position: Option<u64>,
     /// The data, if the event is a revocation.
     pub revocation: Option<String>,
-    /// Who received the event, from where, and when. Only reports use it.
+    /// Describes the subscriber, node, and arrival time for violation reports.
     pub origin: String,
 }
 
-/// The digest that a node showed after an entry.
+/// A node's state digest after applying the log entry at `index`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ShownDigest {
-    /// The node.
     pub node: u8,
-    /// The log index of the entry.
     pub index: u64,
-    /// The digest of its state.
     pub digest: [u8; 32],
 }
 
@@ -318,24 +297,23 @@ pub struct History {
     /// Whether session lifetimes are unknown. If so, a session may expire at any time, but its expiry
     /// is as final as a revocation, and its record must never disappear.
     pub lacks_lifetimes: bool,
-    /// Whether the policy lets a new session end older ones of its user.
+    /// Whether the policy lets a new session evict the user's older ones.
     pub evicts: bool,
-    /// How long the machines of nodes have stood still, added up. A node takes such a pause for a step of its
-    /// wall clock, and does not follow it at once.
+    /// The total time for which nodes' machines were suspended. A node sees a suspension as a wall
+    /// clock jump, which it does not follow immediately.
     pub frozen_ms: u64,
     /// The calls, indexed by their number.
     pub calls: Vec<Call>,
     /// The feed streams of all subscribers. A `resync` begins a new stream.
     pub streams: Vec<Vec<FeedEvent>>,
-    /// The digests of all nodes.
     pub digests: Vec<ShownDigest>,
-    /// What the simulator measured inside the nodes.
+    /// The simulator's measurements of node internals.
     pub probes: Probes,
     step: u64,
 }
 
 impl History {
-    /// Records that a call begins.
+    /// Records the start of a call.
     pub fn begin(&mut self, now_ms: u64, place: Place, request: Request) -> CallNumber {
         let call = Call {
             number: self.calls.len(),

@@ -33,7 +33,7 @@ pub fn check(history: &History) -> Vec<Violation> {
     check_with(history, &Call::to_string)
 }
 
-/// Like [`check`], but the evidence shows each call as `describe` formats it.
+/// Like [`check`], but uses `describe` to format the calls in each violation.
 #[must_use]
 pub fn check_with(history: &History, describe: &dyn Fn(&Call) -> String) -> Vec<Violation> {
     let mut report = Report::new(history, describe);

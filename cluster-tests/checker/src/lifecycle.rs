@@ -1,5 +1,5 @@
-//! Groups a history by session. A session only moves from absent to active to ended, so it is enough
-//! to know which calls may have ended it, and after which call it had certainly ended.
+//! Groups a history by session. A session only moves from absent to active to ended, so it is
+//! enough to track which calls may have ended it and which call first proves that it ended.
 
 use crate::history::{
     Call, CallNumber, History, NewSession, Reach, Request, Response, SeenSession, Verdict,
@@ -9,26 +9,26 @@ use std::collections::BTreeMap;
 /// The earliest calls that prove that a revocation or a change had taken effect.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Proof<'a> {
-    /// After this call, the write was committed.
+    /// The write was committed by the time this call returned.
     pub(crate) committed: Option<&'a Call>,
-    /// After this call, the write was in effect everywhere.
+    /// The write was in effect everywhere by the time this call returned.
     pub(crate) confirmed: Option<&'a Call>,
 }
 
 impl<'a> Proof<'a> {
-    /// Keeps the earlier calls of both proofs.
+    /// Merges two proofs, keeping the earlier call for each field.
     pub(crate) fn merge(&mut self, other: Self) {
         self.committed = earliest(self.committed.into_iter().chain(other.committed));
         self.confirmed = earliest(self.confirmed.into_iter().chain(other.confirmed));
     }
 }
 
-/// The call that ended first.
+/// Returns the call that finished first.
 pub(crate) fn earliest<'a>(calls: impl Iterator<Item = &'a Call>) -> Option<&'a Call> {
     calls.min_by_key(|call| call.ended)
 }
 
-/// Everything that the history says about one session.
+/// All calls in the history that concern one session.
 pub(crate) struct Lifecycle<'a> {
     pub(crate) start: &'a Call,
     pub(crate) new: NewSession,
@@ -43,7 +43,7 @@ pub(crate) struct Lifecycle<'a> {
     pub(crate) changes: Vec<&'a Call>,
     /// The reads and verifications that returned a verdict.
     pub(crate) verdicts: Vec<(Verdict, &'a Call)>,
-    /// The ones among them that showed that the session had ended permanently.
+    /// The reads and verifications that reported the session as permanently ended.
     pub(crate) rejections: Vec<&'a Call>,
 }
 
@@ -54,7 +54,8 @@ pub(crate) struct Lifecycles<'a> {
     /// The withdrawals that may have been applied, by signing key.
     pub(crate) withdrawals: BTreeMap<usize, Vec<&'a Call>>,
     confirmations: BTreeMap<CallNumber, &'a Call>,
-    /// The writes that may end sessions, indexed because a history can have thousands of each.
+    /// The writes that may revoke or evict sessions, indexed by target because a history can
+    /// contain thousands.
     endings: BTreeMap<Target, Vec<&'a Call>>,
 }
 
@@ -79,7 +80,8 @@ impl<'a> Lifecycles<'a> {
                 all.add_write(call, history);
             }
         }
-        // An actor's session has a lower number than the sessions that inherit its end.
+        // Impersonation sessions end with their actor's session, which has a lower number and so is
+        // processed first.
         for session in all.sessions.keys().copied().collect::<Vec<_>>() {
             let (causes, ended) = all.find_end(&all.sessions[&session], history);
             let session = all.session(session);
@@ -88,7 +90,7 @@ impl<'a> Lifecycles<'a> {
         all
     }
 
-    /// The calls that prove that a write had taken effect.
+    /// Returns the calls that prove that a write took effect.
     pub(crate) fn proof(&self, write: &'a Call) -> Proof<'a> {
         Proof {
             committed: write.is_acknowledged().then_some(write),
@@ -193,7 +195,7 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// The reads and verifications that returned this verdict.
+    /// Returns the reads and verifications with the given verdict.
     pub(crate) fn with_verdict(&self, verdict: Verdict) -> impl Iterator<Item = &'a Call> {
         let matching = self
             .verdicts
@@ -202,8 +204,8 @@ impl<'a> Lifecycle<'a> {
         matching.map(|(_, call)| *call)
     }
 
-    /// Whether the session may have started before a write. The log indexes decide. If one is unknown,
-    /// the write counts as later unless it was acknowledged before the start began.
+    /// Returns whether the session may have started before `write`. Compares log indexes if both
+    /// are known, and real time otherwise.
     fn may_precede(&self, write: &Call) -> bool {
         match self.seen.zip(write.index()) {
             Some((seen, index)) => seen.rev < index,

@@ -1,4 +1,4 @@
-//! All clients see one log, and all nodes have one state.
+//! Checks that clients observe a single log order and that nodes agree on the state.
 
 use crate::history::{Call, History};
 use crate::report::{Report, Violation};
@@ -19,7 +19,7 @@ pub(crate) fn check_digests(history: &History, report: &mut Report) {
     }
 }
 
-/// Log indexes are unique and follow real time.
+/// Checks that log indexes are unique and consistent with real-time order.
 pub(crate) fn check_order(history: &History, report: &mut Report) {
     let indexed = history.calls.iter().filter(|call| call.index().is_some());
     let mut writes: Vec<&Call> = indexed.collect();

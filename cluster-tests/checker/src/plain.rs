@@ -1,4 +1,5 @@
-//! A counter counts each call once, and a lock has one holder (G1, G7).
+//! Checks that each increment is applied exactly once and that a lock has at most one holder (G1,
+//! G7).
 
 use crate::history::{Call, History, Request, Response};
 use crate::report::Report;
@@ -42,7 +43,7 @@ fn may_be_applied(history: &History, request: Request) -> impl Iterator<Item = &
     (history.calls.iter()).filter(move |it| it.request == request && it.may_be_applied())
 }
 
-/// The calls with their counts, in the order of the log.
+/// Returns the acknowledged calls and their counts, in log order.
 fn acknowledged(history: &History, request: Request) -> Vec<(&Call, u64)> {
     let done = may_be_applied(history, request).filter_map(|call| match call.response {
         Response::Done { count, .. } => Some((call, count)),

@@ -1,5 +1,5 @@
-//! Measurements from inside the nodes, which only the simulator can take. A rule that depends on
-//! them checks nothing if they are missing, as they are in the history of a real cluster.
+//! Measurements of node internals, which only the simulator can take. Rules that depend on them are
+//! skipped for real clusters.
 
 use crate::history::CallNumber;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// All measurements of one run.
 #[derive(Default)]
 pub struct Probes {
-    /// What each save read from the key that it writes.
+    /// The read that each save is based on.
     pub save_reads: BTreeMap<CallNumber, KeyRead>,
-    /// What each transaction read from the key that it watches.
+    /// Each transaction's read of its watched key.
     pub watches: BTreeMap<CallNumber, KeyRead>,
     /// The cluster time at which each session read reached its verdict.
     pub verdict_times_ms: BTreeMap<CallNumber, u64>,
@@ -18,15 +18,15 @@ pub struct Probes {
     pub default_deadlines_ms: BTreeMap<CallNumber, Option<u64>>,
     /// The calls that tried to store a value with a TTL.
     pub ttl_writes: BTreeMap<CallNumber, TtlWrite>,
-    /// The reads of the keys that hold such values.
+    /// The reads of keys that were written with a TTL.
     pub ttl_reads: Vec<TtlRead>,
-    /// The stamps of log entries, by index. Only the last entry of each applied batch is included.
+    /// Log entry timestamps, by index. Only the last entry of each applied batch is included.
     pub stamps_ms: BTreeMap<u64, u64>,
     /// The terms of committed log entries, by index.
     pub terms: BTreeMap<u64, u64>,
     /// The node that led each term.
     pub leaders: BTreeMap<u64, u64>,
-    /// The changes of free disk space, in chronological order.
+    /// Changes in free disk space, in chronological order.
     pub disk_changes: Vec<DiskChange>,
     /// The writes that were rejected because of a full disk.
     pub disk_rejections: BTreeSet<CallNumber>,
@@ -35,8 +35,8 @@ pub struct Probes {
 /// The read that a write is based on.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRead {
-    /// A log index after which the key was as the caller read it. For a save that found a session,
-    /// this is the index at which that session started.
+    /// A log index at which the key had the state that the caller read. If a save found an existing
+    /// session, this is that session's start index.
     pub index: u64,
     /// Whether the key had a value.
     pub was_present: bool,
@@ -45,18 +45,14 @@ pub struct KeyRead {
 /// An attempt to store a value with a TTL.
 #[derive(Clone, Copy, Debug)]
 pub struct TtlWrite {
-    /// The number of the key.
     pub key: u8,
-    /// The requested TTL.
     pub ttl_ms: u64,
 }
 
 /// A read of a key whose values have a TTL.
 #[derive(Clone, Copy, Debug)]
 pub struct TtlRead {
-    /// The node that performed the read.
     pub node: u64,
-    /// The number of the key.
     pub key: u8,
     /// The last log index that the node had applied.
     pub index: u64,
@@ -69,7 +65,6 @@ pub struct TtlRead {
 /// A disk filled up or regained its free space.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskChange {
-    /// The node that owns the disk.
     pub node: u64,
     /// The time of the change, on the clients' clock.
     pub at_ms: u64,

@@ -4,13 +4,13 @@ use crate::history::{Call, CallNumber, History, Reach, Request, StoredKey};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// A rule that a history breaks, with the evidence.
+/// A rule violation and its evidence.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The rule. The checker's own rules are in [`crate::rules`].
+    /// The violated rule, usually one of [`crate::rules`].
     pub rule: &'static str,
-    /// The calls or facts that break the rule. The first violation for a session, user, or key also
-    /// lists all related operations in time order.
+    /// The calls or observations that violate the rule. The first violation for a session, user, or
+    /// key also lists all related operations in time order.
     pub evidence: Vec<String>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Report<'a> {
     printed: BTreeSet<Subject>,
 }
 
-/// What a call operates on.
+/// The entity that a call operates on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Session(CallNumber),
@@ -52,7 +52,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// Reports a violation unless `holds`. The last of `calls` selects the timeline.
+    /// Reports a violation if `condition` is false, with a timeline for the subject of the last
+    /// call in `calls`.
     pub(crate) fn require(&mut self, holds: bool, rule: &'static str, calls: &[&Call]) {
         if holds {
             return;
@@ -70,7 +71,8 @@ impl<'a> Report<'a> {
         self.violations.push(Violation { rule, evidence });
     }
 
-    /// All calls on the subject, and all writes that could affect it through its user or its actor.
+    /// Returns all calls on `subject`, plus the writes that could affect it through its user or an
+    /// impersonator.
     fn timeline(&self, subject: Subject) -> Vec<&'a Call> {
         let mut users = Vec::from_iter(self.user(subject));
         if let Subject::Session(session) = subject

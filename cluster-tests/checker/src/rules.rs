@@ -1,5 +1,5 @@
-//! The rules, as the messages that report their violation. Each message begins with the guarantee
-//! from `docs/concepts/guarantees.md` that the rule protects, or with its topic if there is none.
+//! The violation message for each rule. A message starts with the guarantee from
+//! `docs/concepts/guarantees.md` that the rule protects, or with a topic if there is none.
 
 #![expect(missing_docs, reason = "each message documents its rule")]
 

@@ -6,8 +6,8 @@ use crate::report::Report;
 use crate::rules::*;
 use std::collections::BTreeMap;
 
-/// How far a node's cluster time may be from true time. A node follows a clock step of up to 5 s, and
-/// a log entry may pass on another node's step.
+/// The maximum difference between cluster time and true time. A node follows clock jumps of up to 5
+/// s, and can inherit another node's jump through the log.
 pub const CLOCK_ERROR_MS: u64 = 11_000;
 /// A node keeps the record of an ended session for at least this long, in true time.
 const RECORD_RETENTION_MS: u64 = 60_000 - CLOCK_ERROR_MS;
@@ -28,7 +28,7 @@ pub(crate) fn check(history: &History, report: &mut Report) {
     }
 }
 
-/// All calls with one idempotency key start at most one session.
+/// Checks that calls with the same idempotency key start at most one session.
 fn check_retries(history: &History, all: &Lifecycles, report: &mut Report) {
     let mut started = BTreeMap::new();
     for session in all.sessions.values() {
@@ -44,8 +44,8 @@ fn check_retries(history: &History, all: &Lifecycles, report: &mut Report) {
     }
 }
 
-/// Every session that a read or a listing shows comes from a start that may have been applied. Each
-/// start that returned no session ID explains one unidentified session.
+/// Checks that every observed session comes from a start request that may have been applied. Each
+/// request that returned no session ID can account for one unidentified session.
 fn check_starts(history: &History, all: &Lifecycles, report: &mut Report) {
     let mut unidentified: BTreeMap<_, Vec<&Call>> = BTreeMap::new();
     for session in all.sessions.values() {
@@ -74,7 +74,7 @@ fn check_starts(history: &History, all: &Lifecycles, report: &mut Report) {
     }
 }
 
-/// An accept must reflect the session's end, withdrawals of the JWT's key, and newer versions.
+/// Checks that a read that accepted a session did not miss a revocation, key withdrawal, or update.
 fn check_accept(
     history: &History,
     all: &Lifecycles,
@@ -103,7 +103,8 @@ fn check_accept(
     check_in_time(history, missed, accept, report);
 }
 
-/// An accept may miss a write only until the bound of its read level, or until the confirmation.
+/// Checks that a read missed a write only within its staleness bound, and not after the write was
+/// confirmed everywhere.
 fn check_in_time(history: &History, missed: Proof, accept: &Call, report: &mut Report) {
     if let Some(committed) = missed.committed {
         let (is_in_time, rule) = if accept.is_strict() {
@@ -124,8 +125,9 @@ fn check_in_time(history: &History, missed: Proof, accept: &Call, report: &mut R
     }
 }
 
-/// Some revocation must be able to take effect between the last strict accept and the first strict
-/// rejection. Other rules report a session without any revocation, and reads in the wrong order.
+/// Checks that a revocation could have taken effect between the last strict read that accepted the
+/// session and the first that rejected it. Other rules cover missing revocations and out-of-order
+/// reads.
 fn check_revocation_point(session: &Lifecycle, report: &mut Report) {
     let accepts = session
         .with_verdict(Verdict::Active)
@@ -147,7 +149,7 @@ fn check_revocation_point(session: &Lifecycle, report: &mut Report) {
     }
 }
 
-/// Each rejection needs a cause that began before the rejection ended.
+/// Checks that a rejection is explained by something that started before the read returned.
 fn check_rejection(
     history: &History,
     all: &Lifecycles,
@@ -181,8 +183,8 @@ fn check_rejection(
     report.require(has_cause, rule, &[session.start, call]);
 }
 
-/// A node or verifier never accepts what it has rejected, and nobody accepts a session once the clock
-/// error can no longer explain that a node showed it as expired.
+/// Checks that no node or verifier accepts a session after rejecting it, and that no one accepts a
+/// session more than `CLOCK_ERROR_MS` after a node reported it as expired.
 fn check_no_revival(history: &History, session: &Lifecycle, report: &mut Report) {
     let mut first_at = BTreeMap::new();
     for rejection in &session.rejections {
@@ -210,8 +212,8 @@ fn check_no_revival(history: &History, session: &Lifecycle, report: &mut Report)
     }
 }
 
-/// A withdrawal makes the next key the signer immediately. If that key is also new, a fresh verifier
-/// may not know it yet.
+/// Returns whether a fresh verifier may not know the signing key yet. This can happen when a
+/// withdrawal immediately activates a key that was only just published.
 fn may_lack_signer(history: &History, verify: &Call) -> bool {
     let is_withdrawal = |call: &Call| matches!(call.request, Request::Revoke(Reach::SigningKey(_)));
     let changes = history.calls.iter().filter(|call| {
@@ -232,7 +234,8 @@ fn withdrawals<'a>(all: &Lifecycles<'a>, jwt: JwtFacts) -> impl Iterator<Item = 
     all.withdrawals.get(&jwt.key).into_iter().flatten().copied()
 }
 
-/// An anonymous session can be evicted without a trace, and the record of an ended one is purged.
+/// Returns whether "not found" is a valid result. Anonymous sessions can be evicted without a
+/// trace, and ended sessions are eventually purged.
 fn may_be_absent(history: &History, session: &Lifecycle, read: &Call) -> bool {
     let existed = session.created.is_some_and(|call| call.ended <= read.began);
     let purge_ms = read.ended.ms().saturating_sub(RECORD_RETENTION_MS);

@@ -30,7 +30,7 @@ const VERIFY: Request = Request::Verify(JwtFacts {
     is_young: true,
 });
 
-/// Each call ends before the next one begins, and goes to another node.
+/// Builds a history of sequential calls, each to a different node.
 fn history(steps: &[Step]) -> History {
     let mut history = History::default();
     history.max_staleness_us = 2_000_000;
@@ -41,7 +41,7 @@ fn history(steps: &[Step]) -> History {
     history
 }
 
-/// The guarantee that the history breaks; empty if it breaks none.
+/// Returns the first guarantee that the history violates, or an empty string.
 fn broken(history: &History) -> &'static str {
     let first = check(history).into_iter().next();
     first.map_or("", |violation| violation.rule.split(':').next().unwrap())
@@ -316,7 +316,7 @@ fn stream_must_have_what_another_stream_received() {
     assert_eq!(crate::check_feed(&streams, [])[0].rule, rules::FEED_GAP);
 }
 
-/// A write that is acknowledged with this log index, at the millisecond of the same number.
+/// Builds an acknowledged write. `index` is both its log index and its time in milliseconds.
 fn write(index: u64, request: Request, count: u64) -> Step {
     let session = None;
     (
@@ -330,7 +330,7 @@ fn write(index: u64, request: Request, count: u64) -> Step {
     )
 }
 
-/// The rules that are broken if the last write is based on a read at index 10.
+/// Returns the rules violated if the last write is based on a read at index 10.
 fn after_a_read(was_present: bool, steps: &[Step]) -> Vec<&'static str> {
     let mut history = history(steps);
     assert!(check(&history).is_empty(), "the rule must need probes");

@@ -1,5 +1,5 @@
-//! A strict read of a stored session returns the value of its last save (G1, G2, G7). Each save has a
-//! unique value, so a read identifies the save that it observed.
+//! Checks that a strict read of a stored session returns the last value saved (G1, G2, G7). Each
+//! save has a unique value, so a read identifies the save that it observed.
 
 use crate::history::{Call, CallNumber, History, Reach, Request, Response, StoredKey, Time};
 use crate::report::Report;
@@ -45,7 +45,8 @@ pub(crate) fn check(history: &History, report: &mut Report) {
     }
 }
 
-/// The time by which each write had certainly taken effect: it was acknowledged, or a read saw it.
+/// Returns the time by which each write is known to have taken effect, because it was acknowledged
+/// or observed by a read.
 fn applied_by(writes: &[&Call], loads: &[Load]) -> BTreeMap<CallNumber, Time> {
     let certain = writes.iter().filter(|write| is_certain(write));
     let mut times: BTreeMap<_, _> = certain.map(|write| (write.number, write.ended)).collect();
@@ -58,7 +59,8 @@ fn applied_by(writes: &[&Call], loads: &[Load]) -> BTreeMap<CallNumber, Time> {
     times
 }
 
-/// None of the writes `applied` before the load may follow the save, in the log or in real time.
+/// Checks that none of the writes applied before the load is newer than `save`, in log order or
+/// real time.
 fn check_current<'a>(
     save: &Call,
     load: &Call,
@@ -74,7 +76,8 @@ fn check_current<'a>(
     }
 }
 
-/// If the last acknowledged write was a save, the key is empty only if a later write may have ended it.
+/// Checks a read that found no value. If the last acknowledged write was a save, a later write must
+/// account for the removal.
 fn check_absent(key: StoredKey, load: &Call, writes: &[&Call], report: &mut Report) {
     let acknowledged = writes
         .iter()
@@ -89,7 +92,8 @@ fn check_absent(key: StoredKey, load: &Call, writes: &[&Call], report: &mut Repo
     }
 }
 
-/// A save with a count of 0 was dropped as a late save.
+/// Returns whether `call` may have stored a value under `key`. A count of 0 means that it was
+/// dropped as a late save.
 fn may_save(call: &Call, key: StoredKey) -> bool {
     let is_dropped = matches!(call.response, Response::Done { count: 0, .. });
     matches!(call.request, Request::Save(to) | Request::Move(_, to) if to == key)
@@ -109,8 +113,8 @@ pub(crate) fn may_end(call: &Call, key: StoredKey) -> bool {
     is_target && call.may_be_applied()
 }
 
-/// Whether a write to a key certainly replaced or removed its value. A transaction does not report
-/// whether its save was dropped, and a cutoff may have spared the session.
+/// Returns whether a write definitely replaced or removed the value. A transaction does not report
+/// whether its save was dropped, and a cutoff may not cover the session.
 fn is_certain(write: &Call) -> bool {
     let is_unconditional = matches!(
         write.request,

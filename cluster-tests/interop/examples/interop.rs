@@ -1,4 +1,4 @@
-//! Runs the examples and applications of the pages in `docs/`. Start it with `scripts/interop`.
+//! Entry point for `scripts/interop`, which tests the examples in `docs/`.
 
 use cluster_interop::ExampleResult;
 use std::process::ExitCode;

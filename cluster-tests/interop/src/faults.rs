@@ -4,20 +4,18 @@ use cluster_tests::cluster::TestCluster;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// How long a connection to a node on this machine may take at most.
 const CONNECT_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NodeFault {
-    /// It refuses connections.
     Refuses,
-    /// It accepts connections, and does not answer.
+    /// The node accepts connections but never responds.
     Hangs,
-    /// The network drops all packets to it.
+    /// All packets to the node are dropped.
     Gone,
 }
 
-/// A node with a fault. Dropping this value removes the fault, and waits until the node is fresh.
+/// On drop, clears the fault and waits until the node is fresh.
 pub(crate) struct FaultyNode<'a> {
     cluster: &'a TestCluster,
     node: u64,
@@ -57,8 +55,8 @@ impl Drop for FaultyNode<'_> {
     }
 }
 
-/// An address whose packets are dropped: Linux ignores a new connection while the queue of the
-/// listener is full.
+/// Simulates dropped packets by filling a listener's backlog, which makes Linux ignore new
+/// connections.
 pub(crate) struct Silence {
     _listener: TcpListener,
     _queue: Vec<TcpStream>,

@@ -13,7 +13,6 @@ use std::process::Command;
 
 pub(crate) const USER: &str = "ada";
 
-/// What a program gets in its environment.
 pub(crate) struct ProgramEnvironment {
     pub(crate) issuer: String,
     pub(crate) jwt: String,
@@ -29,11 +28,10 @@ pub(crate) const ALL: &[(&str, ExampleRun)] = &[
     ("Follow the revocation feed", feed),
 ];
 
-/// Gives the cluster an issuer that ends in `end`, and starts a session.
+/// Sets the issuer to node 1's URL plus `suffix`, and starts a session.
 pub(crate) fn given(cluster: &TestCluster, end: &str) -> ProgramEnvironment {
     let client = cluster.client("interop");
-    // The programs get only the issuer's URL and fetch the keys from there, so the issuer must be a
-    // node.
+    // The examples fetch keys from the issuer URL, so it must point to a node.
     let issuer = format!("http://{}{end}", cluster.api(1));
     client
         .admin(

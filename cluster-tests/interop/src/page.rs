@@ -1,8 +1,8 @@
-//! Reads the examples of the manual: blocks of code in the pages of `docs/use/`, and whole files.
+//! Loads example files and code blocks from the manual.
 
 use std::path::Path;
 
-/// The text of a file, by its path from the root of the repository.
+/// Reads a file relative to the repository root.
 ///
 /// # Panics
 /// When the file cannot be read.
@@ -13,7 +13,7 @@ pub(crate) fn example(path: &str) -> String {
     std::fs::read_to_string(file).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The first code block in this language under this heading.
+/// Returns the first `language` code block under `heading`.
 ///
 /// # Panics
 /// When the page cannot be read, or has no such block.

@@ -1,4 +1,4 @@
-//! Runs the files of `configs/proxies/` in front of a test application.
+//! Tests the configurations in `configs/proxies/` in front of a fake application.
 
 use super::faults::NodeFault;
 use super::page::example;
@@ -29,26 +29,25 @@ pub(crate) const ALL: &[(&str, ExampleRun)] = &[
 
 const SCOPES: &[&str] = &["sessions:read"];
 
-/// `mod_oauth2` waits 15 s for a node that does not answer, and Traefik 30 s.
+/// `mod_oauth2` times out after 15 s, and Traefik after 30 s.
 const APACHE_MAX: Duration = Duration::from_secs(17);
 const TRAEFIK_MAX: Duration = Duration::from_secs(32);
 
-/// What a proxy answers while the node does not.
+/// A proxy's expected response while the node is unavailable.
 struct Unavailable {
     status: u16,
     retry_after: Option<&'static str>,
-    /// The maximum response time.
     within: Duration,
 }
 
-/// What most proxies answer. The page gives the node a second; the rest is for a busy machine.
+/// Allows for the documented 1 s node timeout, plus a margin for busy machines.
 const UNAVAILABLE: Unavailable = Unavailable {
     status: 503,
     retry_after: Some("1"),
     within: Duration::from_secs(3),
 };
 
-/// A file of `configs/proxies/`, with the addresses of this run.
+/// Loads a file from `configs/proxies/`, substituting the test addresses.
 fn file(cluster: &TestCluster, name: &str, listen: SocketAddr, application: SocketAddr) -> String {
     let text = example(&format!("configs/proxies/{name}"));
     let node: SocketAddr = cluster.api(1).parse().expect("an address");
@@ -66,8 +65,7 @@ fn file(cluster: &TestCluster, name: &str, listen: SocketAddr, application: Sock
     })
 }
 
-/// Starts an application that answers with the user name from the header `X-Session-User`. For the
-/// path `/fails`, the status is 500.
+/// Starts a server that echoes the `X-Session-User` header. The path `/fails` returns status 500.
 pub(crate) fn application() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
     let address = listener.local_addr().expect("it is bound");
@@ -335,7 +333,7 @@ fn guards(
     )?;
 
     for fault in NodeFault::ALL {
-        // Apache keeps the result for a session for a second. So this session is new to the proxy.
+        // Use a new session, because Apache caches results for a second.
         let unseen = client.start_with_retry(1, "ada");
         let broken = fault.begin(cluster, 1);
         let asked_us = clock::now_us();

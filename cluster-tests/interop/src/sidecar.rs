@@ -59,15 +59,14 @@ fn caddy(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     )
 }
 
-/// A part of a configuration file, with the addresses of this run.
+/// Loads a configuration snippet, substituting the test addresses.
 fn part(name: &str, verifier: SocketAddr) -> String {
     let text = example(&format!("configs/proxies/{name}"));
     text.replace("127.0.0.1:7404", &verifier.to_string())
         .replace("127.0.0.1:8080", &application().to_string())
 }
 
-/// Checks that the proxy forwards a request only with a valid JWT, and tells the application the
-/// user.
+/// Checks that the proxy requires a valid JWT and passes the user ID to the application.
 fn guards(
     cluster: &TestCluster,
     at: SocketAddr,
@@ -122,8 +121,7 @@ fn guards(
     Ok(())
 }
 
-/// Sends a request with a JWT and a forged user name. Returns the status and the user name that the
-/// application got.
+/// Sends a JWT with a forged user header. Returns the status and the user that the application saw.
 fn get(at: SocketAddr, jwt: &str) -> Result<(u16, String), String> {
     let agent = http_client(DEADLINE);
     let request = agent

@@ -1,9 +1,9 @@
-//! Obtains a read index from just one follower and the leader, in a model of Raft. The production
-//! code makes the decisions: [`curfew_consensus::raft::PairLeader`]. The proof is in
+//! Simulates read index requests confirmed by only the leader and one follower. It runs the
+//! production [`curfew_consensus::raft::PairLeaderState`] against a Raft model. The proof is in
 //! `verifier/docs/freshness.md`.
 //!
-//! No read index may be below an entry that was committed before the read began. That includes
-//! every write that was acknowledged by then.
+//! A read index must cover every entry committed before the read began, and therefore every
+//! acknowledged write.
 
 mod raft;
 mod world;
@@ -11,35 +11,33 @@ mod world;
 use world::{ReadCounts, World};
 
 const SCHEDULES: u64 = 10_000;
-/// The simulation must find a planted mistake within this many schedules.
+/// An omitted safety check must be detected within this many schedules.
 const FOUND_WITHIN: u64 = 5_000;
 
-/// A condition that is left out. The shipping function then gets a false input.
+/// A safety check that a test can bypass by falsifying the production code's input.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Omission {
-    /// The follower sends a vote that it read before the read began.
+    /// The follower reads its vote after the read begins.
     VoteIsFresh,
-    /// The leader takes its own vote for that of the follower.
+    /// The follower's vote matches the leader's.
     VotesAreEqual,
-    /// A leader that has restarted counts as the leader of its term.
+    /// The leader has not restarted since its election.
     StillLeads,
-    /// The leader takes its last committed entry for one of its own.
+    /// The leader has committed an entry in its current term.
     OwnEntry,
-    /// The leader takes its last membership as committed.
     MembershipIsCommitted,
-    /// Of a joint membership, the leader counts only the new voters.
+    /// The membership is not joint. If bypassed, only the new voters are counted.
     NotJoint,
-    /// The leader takes the two nodes for a majority.
     Majority,
-    /// The leader looks at its metrics, which lag.
+    /// The leader uses its current state instead of lagging metrics.
     StateIsFresh,
-    /// A follower whose disk went back sends its vote.
+    /// A follower with a rolled-back disk withholds its vote.
     SoundDisk,
-    /// A follower whose disk went back confirms a round of heartbeats.
+    /// A follower with a rolled-back disk doesn't confirm heartbeat rounds.
     SoundDiskInRound,
 }
 
-/// Checks that no schedule has a stale read, and counts what happened.
+/// Asserts that no schedule has a stale read, and returns the activity counters.
 fn holds_without(omitted: &'static [Omission], schedules: u64) -> ReadCounts {
     let mut counts = ReadCounts::default();
     for seed in crate::seeds(schedules) {
@@ -61,13 +59,12 @@ fn fails_without(omitted: &'static [Omission]) {
 #[test]
 fn no_read_index_misses_a_committed_entry() {
     let counts = holds_without(&[], SCHEDULES);
-    // Check that enough has happened. Otherwise the test would prove nothing.
+    // Guard against a vacuous pass.
     assert!(counts.by_pair > 5 * SCHEDULES && counts.by_round > 5 * SCHEDULES);
     assert!(counts.by_replaced_leader > SCHEDULES / 500);
     assert!(counts.leaders > 2 * SCHEDULES && counts.memberships > SCHEDULES);
 }
 
-/// Each of the two conditions on the membership is enough without the other.
 #[test]
 fn one_membership_condition_is_enough() {
     for omitted in [&[Omission::MembershipIsCommitted], &[Omission::NotJoint]] {

@@ -8,7 +8,7 @@ use curfew_model::domain::NodeId;
 
 pub(super) const NODES_MAX: usize = 5;
 
-/// A set of nodes, one bit for each.
+/// A bitset of nodes.
 pub(super) type NodeSet = u8;
 
 /// The voters. Every other node is a learner.
@@ -17,7 +17,7 @@ pub(super) struct Membership {
     /// The same as `new`, unless the membership is joint.
     pub(super) old: NodeSet,
     pub(super) new: NodeSet,
-    /// The entry that brought this membership.
+    /// The log index that introduced this membership.
     pub(super) index: usize,
 }
 
@@ -36,7 +36,7 @@ impl Membership {
     }
 }
 
-/// A log entry, with the membership that is effective from there on.
+/// A log entry and the membership in effect at its index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Entry {
     pub(super) term: u64,
@@ -45,7 +45,7 @@ pub(super) struct Entry {
 
 #[derive(Clone)]
 pub(super) enum Message {
-    /// `last` has the term and the index of the candidate's last entry.
+    /// `last_log_id` is the term and index of the candidate's last entry.
     VoteRequest {
         vote: PairVote,
         last: (u64, usize),
@@ -54,7 +54,7 @@ pub(super) enum Message {
         vote: PairVote,
         is_granted: bool,
     },
-    /// Also a heartbeat. `log` is the leader's log from its beginning, perhaps not to its end.
+    /// Doubles as a heartbeat. `log` is a prefix of the leader's log.
     Append {
         vote: PairVote,
         log: Vec<Entry>,
@@ -75,20 +75,20 @@ pub(super) enum Role {
     Leader(Progress),
 }
 
-/// What a leader knows about the nodes.
+/// The leader's view of replication progress.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
-    /// The first entry of this leader.
+    /// The first entry of this leader's term.
     pub(super) first_index: usize,
     matched: [usize; NODES_MAX],
-    /// The last round of heartbeats that each node has confirmed.
+    /// The last heartbeat round that each node confirmed.
     confirmed: [u64; NODES_MAX],
 }
 
 #[derive(Clone)]
 pub(super) struct Node {
     id: usize,
-    /// The vote in memory. The node saves it before it sends a message of Raft.
+    /// The in-memory vote, which is saved before any Raft message is sent.
     pub(super) vote: PairVote,
     saved_vote: PairVote,
     pub(super) log: Vec<Entry>,
@@ -96,7 +96,8 @@ pub(super) struct Node {
     pub(super) role: Role,
 }
 
-/// openraft's order of votes. Two candidates of one term are not ordered, and both lose to its leader.
+/// Compares votes as openraft does. Candidates in the same term are unordered, and rank below that
+/// term's leader.
 pub(super) fn is_at_least(vote: PairVote, other: PairVote) -> bool {
     vote == other || (vote.term, vote.is_committed) > (other.term, other.is_committed)
 }
@@ -138,13 +139,14 @@ impl Node {
         self.membership().index <= self.committed
     }
 
-    /// Whether this node leads, and a quorum has confirmed that in `round` or later.
+    /// Whether a quorum has confirmed this node's leadership in `round` or later.
     pub(super) fn is_confirmed(&self, round: u64) -> bool {
         matches!(&self.role, Role::Leader(progress)
             if self.membership().is_quorum(|id| id == self.id || progress.confirmed[id] >= round))
     }
 
-    /// The disk may have an older commit index. A former leader does not lead again in its term.
+    /// Restarts as a follower, possibly with an older commit index. A former leader cannot resume
+    /// its term.
     pub(super) fn restart(&mut self, committed: usize) {
         self.vote = self.saved_vote;
         self.vote.is_committed &= self.vote.node != self.id as NodeId;
@@ -175,7 +177,7 @@ impl Node {
         self.count_match(self.id, self.log.len() - 1, 0);
     }
 
-    /// Sends the log of a leader up to the entry `last`.
+    /// Builds an append message with the leader's log up to index `last`.
     pub(super) fn replicate(&self, last: usize, round: u64) -> Message {
         let log = self.log[..=last].to_vec();
         Message::Append {
@@ -186,7 +188,7 @@ impl Node {
         }
     }
 
-    /// Returns the response.
+    /// Handles a message and returns the response, if any.
     pub(super) fn receive(&mut self, from: usize, message: Message) -> Option<Message> {
         match message {
             Message::VoteRequest { vote, last } => {
@@ -290,7 +292,7 @@ impl Node {
         };
         progress.matched[from] = progress.matched[from].max(matched);
         progress.confirmed[from] = progress.confirmed[from].max(round);
-        // A leader counts only its own entries.
+        // A leader directly commits only entries from its own term.
         let stored = (progress.first_index.max(self.committed)..self.log.len())
             .rfind(|index| membership.is_quorum(|id| progress.matched[id] >= *index));
         self.committed = stored.unwrap_or(self.committed);

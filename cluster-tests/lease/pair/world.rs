@@ -1,4 +1,4 @@
-//! One schedule: three to five nodes, a network that delays, reorders and loses messages, and the reads.
+//! Runs reads against three to five nodes on a network that delays, reorders, and drops messages.
 
 use super::Omission;
 use super::raft::{Entry, Membership, Message, NODES_MAX, Node, NodeSet, Role, is_at_least};
@@ -12,27 +12,27 @@ const STEPS: usize = 500;
 #[derive(Default, Debug)]
 pub(super) struct ReadCounts {
     pub(super) by_pair: u64,
-    /// Of `by_pair`: a later leader had been elected when the leader responded.
+    /// Pair reads served after a newer leader was elected.
     pub(super) by_replaced_leader: u64,
-    /// Of `by_pair`: the membership was joint or not committed.
+    /// Pair reads served while the membership was joint or uncommitted.
     pub(super) by_pair_during_change: u64,
     pub(super) by_round: u64,
-    /// The leaders that have committed an entry.
+    /// The number of leaders that committed an entry.
     pub(super) leaders: u64,
-    /// The committed memberships.
+    /// The number of committed membership changes.
     pub(super) memberships: u64,
 }
 
 enum Packet {
     Raft(Message),
-    /// `needed` is the last entry that was committed when the read began. Only the check uses it.
+    /// `required_index` is the commit index when the read began. Only the checker uses it.
     Read {
         vote: Option<PairVote>,
         needed: usize,
     },
 }
 
-/// A read that waits for a round of heartbeats.
+/// A read waiting for a heartbeat round.
 struct WaitingRead {
     vote: PairVote,
     round: u64,
@@ -42,11 +42,11 @@ struct WaitingRead {
 
 struct Machine {
     node: Node,
-    /// An earlier state of the node.
+    /// A lagging copy of the node's state.
     metrics: Node,
-    /// The state to which the disk may go back.
+    /// The state that a disk rollback restores.
     copy: Node,
-    /// Such a node takes no part in Raft, but it still reads.
+    /// A rolled-back node still issues reads, but doesn't participate in Raft.
     went_back: bool,
     waiting: Vec<WaitingRead>,
 }
@@ -56,7 +56,7 @@ pub(super) struct World<'a> {
     omitted: &'static [Omission],
     counts: &'a mut ReadCounts,
     machines: Vec<Machine>,
-    /// Each with its sender and its receiver.
+    /// In-flight packets, as (sender, receiver, packet).
     packets: Vec<(usize, usize, Packet)>,
     /// The nodes on one side of the partition.
     side: NodeSet,
@@ -91,7 +91,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Returns the first stale read.
+    /// Runs the schedule and describes the first stale read, if any.
     pub(super) fn run(mut self) -> Option<String> {
         self.campaign(0);
         (0..STEPS).find_map(|_| {
@@ -125,7 +125,8 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Also copies the disks: a copy from this moment knows nothing of a leader on the other side.
+    /// Partitions the network and backs up the disks, so that the backups predate any leader
+    /// elected during the partition.
     fn partition(&mut self) {
         self.side = self.random.below(1 << self.machines.len()) as NodeSet;
         for machine in &mut self.machines {
@@ -149,8 +150,8 @@ impl<'a> World<'a> {
         waiting.clear();
     }
 
-    /// At most one disk goes back, and only one that then forgets a term. The node may move to the
-    /// other side of the partition.
+    /// Rolls back at most one disk per run, and only if that loses a term. The node may also switch
+    /// sides of the partition.
     fn put_disk_back(&mut self, id: usize) {
         let is_first = self.machines.iter().all(|machine| !machine.went_back);
         let machine = &mut self.machines[id];
@@ -168,7 +169,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Begins a joint membership with any new voters, or ends it.
+    /// Enters a joint membership with random voters, or leaves the current one.
     fn change_membership(&mut self, id: usize) {
         let node = &self.machines[id].node;
         let (last, index) = (node.membership(), node.log.len());
@@ -200,12 +201,12 @@ impl<'a> World<'a> {
         self.broadcast(id, &append);
     }
 
-    /// Delivers or loses any one packet. Returns its receiver.
+    /// Delivers or drops a random packet, and returns its receiver.
     fn deliver(&mut self) -> usize {
         let (from, to, packet) = self
             .packets
             .swap_remove(self.random.below(self.packets.len()));
-        // Reads have their own connections, which may still work.
+        // Reads use separate connections, which may survive a partition.
         let is_cut = (self.side >> from ^ self.side >> to) & 1 != 0
             && (matches!(packet, Packet::Raft(_)) || self.random.chance(50));
         if is_cut || self.random.chance(3) {
@@ -239,7 +240,7 @@ impl<'a> World<'a> {
         })
     }
 
-    /// The follower asks the leader that it knows, or any node.
+    /// Sends a read to the known leader, or occasionally to another node.
     fn begin_read(&mut self, id: usize) {
         let Machine {
             node,
@@ -285,14 +286,14 @@ impl<'a> World<'a> {
                 needed,
             };
             self.machines[id].waiting.push(read);
-            // Otherwise a later heartbeat serves this round too.
+            // Usually, let a later heartbeat complete the round.
             if self.random.chance(25) {
                 self.replicate(id);
             }
         }
     }
 
-    /// Calls the shipping code, with a false input for each omitted condition.
+    /// Calls the production code, falsifying the input for each omitted check.
     fn pair_index(&self, id: usize, follower: usize, vote: PairVote) -> Option<LogIndex> {
         let Machine { node, metrics, .. } = &self.machines[id];
         let node = if self.omits(Omission::StateIsFresh) {
@@ -354,7 +355,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Also checks the model itself: a stale read must not come from a fault in its Raft.
+    /// Records new commits and checks log consistency, to rule out bugs in the Raft model itself.
     fn note_commits(&mut self, id: usize) {
         let node = &self.machines[id].node;
         let shared = node.committed.min(self.committed.len() - 1);

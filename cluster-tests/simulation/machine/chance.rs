@@ -3,19 +3,19 @@
 use curfew_platform::random;
 use std::ops::RangeInclusive;
 
-/// A number below `count`, which is at least 1.
+/// Returns a random number in `0..count`. `count` must not be zero.
 #[must_use]
 pub fn below(count: u64) -> u64 {
     u64::from_le_bytes(random::bytes()) % count
 }
 
-/// A number in the range.
+/// Returns a uniformly distributed number in `range`.
 #[must_use]
 pub fn within(range: RangeInclusive<u64>) -> u64 {
     range.start() + below(range.end() - range.start() + 1)
 }
 
-/// A number in the range, whose start is at least 1. Each doubling is equally likely.
+/// Returns a roughly log-uniformly distributed number in `range`, which must not include zero.
 #[must_use]
 pub fn magnitude(range: RangeInclusive<u64>) -> u64 {
     let (least, most) = range.into_inner();
@@ -23,7 +23,7 @@ pub fn magnitude(range: RangeInclusive<u64>) -> u64 {
     within(from..=most.min(2 * from))
 }
 
-/// True once in `count` times.
+/// Returns true with probability `1 / count`.
 #[must_use]
 pub fn one_in(count: u64) -> bool {
     below(count) == 0

@@ -1,4 +1,4 @@
-//! The network between the hosts, and true time.
+//! The simulated network and global clock.
 //!
 //! Connections behave like TCP: bytes arrive in order or not at all, so a fault can only delay them
 //! or close the connection. Data that a host has already sent still arrives after it closes the
@@ -12,30 +12,29 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::task::Waker;
 
-/// A machine. Its address is `127.0.0.HOST`.
+/// A host ID. The host's address is `127.0.0.<id>`.
 pub type Host = u8;
 
-/// After this time, TCP's probes end a connection whose other end is gone, milliseconds.
+/// The time until TCP keepalive detects a dead peer.
 const KEEPALIVE_MS: u64 = 60_000;
-/// TCP waits at least this long before it sends a packet again, milliseconds.
+/// TCP's minimum retransmission timeout.
 const RETRANSMISSION_MS: u64 = 200;
 
 thread_local! {
     static NETWORK: RefCell<Network> = RefCell::default();
 }
 
-/// Uses the network of this thread.
+/// Calls `f` with the current thread's network.
 pub fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
     NETWORK.with_borrow_mut(work)
 }
 
-/// True time since the start of the simulation, milliseconds.
+/// Returns the time since the simulation started, unaffected by clock skew.
 #[must_use]
 pub fn now_ms() -> u64 {
     with(|network| network.now_ms)
 }
 
-/// The address of a port of a host.
 #[must_use]
 pub fn address(host: Host, port: u16) -> SocketAddr {
     (Ipv4Addr::new(127, 0, 0, host), port).into()
@@ -45,28 +44,28 @@ pub fn address(host: Host, port: u16) -> SocketAddr {
 #[derive(Default)]
 pub struct Network {
     now_ms: u64,
-    /// The host whose code runs now.
+    /// The host whose code is currently running.
     pub current: Host,
-    /// One in so many packets is lost, and sent again; 0: none.
+    /// One in this many packets is lost and retransmitted. 0 disables packet loss.
     pub loses_one_in: u64,
     links: BTreeMap<(Host, Host), Link>,
     /// How many bytes each limited link can still deliver in this millisecond.
     budgets: BTreeMap<(Host, Host), usize>,
     powered_off: BTreeSet<Host>,
     pub(crate) listeners: BTreeMap<SocketAddr, Backlog>,
-    /// The two ends of a connection have the numbers `n` and `n ^ 1`.
+    /// A connection's two endpoints have the IDs `n` and `n ^ 1`.
     ends: BTreeMap<u64, End>,
-    /// The ends that wait for a packet or a reset.
+    /// The endpoints that are waiting for a packet or a reset.
     awaiting: BTreeSet<u64>,
     next_end: u64,
     trace: DefaultHasher,
 }
 
-/// The way from one host to another.
+/// A one-way link between two hosts.
 #[derive(Default, Clone, Copy)]
 struct Link {
     delay_ms: u64,
-    /// The number of faults that currently cut it.
+    /// The number of active partitions that block this link.
     cuts: u32,
     /// The bandwidth that all connections on this link share, or `None` if it is unlimited.
     bytes_per_ms: Option<usize>,
@@ -79,18 +78,18 @@ pub(crate) struct Backlog {
     pub(crate) waker: Option<Waker>,
 }
 
-/// One end of a connection, with all that is on its way there.
+/// One side of a connection, including its inbound packets.
 #[derive(Default)]
 pub(crate) struct End {
     host: Host,
     pub(crate) peer: Host,
-    /// Each with the earliest time of its arrival. An empty packet closes the connection.
+    /// Inbound packets and their earliest arrival times. An empty packet closes the connection.
     under_way: VecDeque<(u64, Bytes)>,
     stalled_until_ms: u64,
     reset_at_ms: Option<u64>,
-    /// Whether all packets to this end get lost.
+    /// Whether all inbound packets are dropped.
     is_lost: bool,
-    /// Whether its process has closed it, or has ended.
+    /// Whether the owning process has closed this endpoint or exited.
     is_closed: bool,
     pub(crate) received: VecDeque<Bytes>,
     pub(crate) is_reset: bool,
@@ -98,7 +97,7 @@ pub(crate) struct End {
 }
 
 impl Network {
-    /// Lets a millisecond pass, and delivers what has arrived.
+    /// Advances time by one millisecond and delivers the packets that are due.
     pub fn tick(&mut self) {
         self.now_ms += 1;
         for (hosts, budget) in &mut self.budgets {
@@ -112,13 +111,13 @@ impl Network {
         }
     }
 
-    /// A hash of when which packet has arrived.
+    /// Returns a hash of the time and destination of every delivery so far.
     #[must_use]
     pub fn trace(&self) -> u64 {
         self.trace.finish()
     }
 
-    /// Sets how long a packet needs between two hosts.
+    /// Sets the latency in both directions between two hosts.
     pub fn set_distance(&mut self, one: Host, other: Host, one_way_ms: u64) {
         for way in [(one, other), (other, one)] {
             self.links.entry(way).or_default().delay_ms = one_way_ms;
@@ -135,12 +134,13 @@ impl Network {
         };
     }
 
-    /// Lets no packet pass in this direction.
+    /// Blocks all packets in one direction.
     pub fn cut(&mut self, from: Host, to: Host) {
         self.links.entry((from, to)).or_default().cuts += 1;
     }
 
-    /// Ends one [`Self::cut`]. Each connection sends its lost packets again when its own timer is due.
+    /// Undoes one [`Self::partition`]. Each connection retransmits its lost packets after a random
+    /// delay.
     pub fn mend(&mut self, from: Host, to: Host) {
         self.links.entry((from, to)).or_default().cuts -= 1;
         for end in self.ends.values_mut() {
@@ -151,7 +151,7 @@ impl Network {
         }
     }
 
-    /// The open ends of the connections that a host has, and their other ends.
+    /// Returns the open endpoints on both sides of the host's connections.
     #[must_use]
     pub fn ends_around(&self, host: Host) -> Vec<u64> {
         let open = self.ends.iter().filter(|(_, end)| !end.is_closed);
@@ -159,7 +159,7 @@ impl Network {
         around.map(|(number, _)| *number).collect()
     }
 
-    /// The open ends that a host has.
+    /// Returns the host's open endpoints.
     #[must_use]
     pub fn ends_of(&self, host: Host) -> Vec<u64> {
         let open = self.ends.iter().filter(|(_, end)| !end.is_closed);
@@ -167,12 +167,13 @@ impl Network {
         own.map(|(number, _)| *number).collect()
     }
 
-    /// Holds back all packets to this end for some time.
+    /// Delays all packets to an endpoint for `duration_ms`.
     pub fn stall(&mut self, end: u64, ms: u64) {
         self.end(end).stalled_until_ms = self.now_ms + ms;
     }
 
-    /// Drops all packets to this end without a word, as a firewall does that has forgotten the connection.
+    /// Silently drops all packets to an endpoint, like a firewall that has lost its connection
+    /// state.
     pub fn lose(&mut self, end: u64) {
         let lost = self.end(end);
         lost.is_lost = true;
@@ -181,7 +182,7 @@ impl Network {
         self.reset(end ^ 1, KEEPALIVE_MS);
     }
 
-    /// Tells this end after some time that its connection is gone.
+    /// Schedules a connection reset for an endpoint.
     pub fn reset(&mut self, number: u64, after_ms: u64) {
         let at_ms = self.now_ms + after_ms;
         if let Some(end) = self.ends.get_mut(&number) {
@@ -190,17 +191,16 @@ impl Network {
         }
     }
 
-    /// Switches a host off. Its peers learn nothing of that.
+    /// Powers off a host without notifying its peers.
     pub fn power_off(&mut self, host: Host) {
         self.powered_off.insert(host);
     }
 
-    /// Switches a host on.
     pub fn power_on(&mut self, host: Host) {
         self.powered_off.remove(&host);
     }
 
-    /// The round trip of a new connection, and whether its packets get through now.
+    /// Returns the round-trip time in milliseconds and whether `to` is currently reachable.
     #[must_use]
     pub fn reach(&self, from: Host, to: Host) -> (u64, bool) {
         let (there, back) = (self.link(from, to), self.link(to, from));
@@ -208,7 +208,8 @@ impl Network {
         (there.delay_ms + back.delay_ms, is_open)
     }
 
-    /// Connects the current host to a listener. Returns its end; `None` if no process listens there.
+    /// Connects the current host to a listener. Returns the local endpoint, or `None` if nothing is
+    /// listening.
     pub(crate) fn connect(&mut self, to: Host, port: u16) -> Option<u64> {
         let (number, backlog) = (self.next_end, self.listeners.get_mut(&address(to, port))?);
         backlog.ends.push_back(number ^ 1);
@@ -225,7 +226,6 @@ impl Network {
         Some(number)
     }
 
-    /// Sends a packet from this end.
     pub(crate) fn send(&mut self, from: u64, packet: Bytes) {
         let (host, peer) = (self.end(from).host, self.end(from).peer);
         let mut at_ms = self.now_ms + self.link(host, peer).delay_ms;
@@ -239,7 +239,6 @@ impl Network {
         }
     }
 
-    /// Closes this end.
     pub(crate) fn close(&mut self, number: u64) {
         let end = self.end(number);
         (end.is_closed, end.waker) = (true, None);

@@ -31,7 +31,7 @@ pub fn page_size(max: usize) -> usize {
     })
 }
 
-/// Does the work in a task, after a time that a thread might need for it.
+/// Runs `work` in a task after a random delay that simulates a blocking thread.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
@@ -41,19 +41,18 @@ pub fn spawn_blocking<T: Send + 'static>(
     })
 }
 
-/// How many connections of peers may be open at once.
 #[must_use]
 pub fn peer_connections_max() -> usize {
     256
 }
 
-/// Returns the connection: it has no options.
+/// Does nothing, because simulated sockets have no options.
 #[must_use]
 pub fn prepare(stream: TcpStream) -> TcpStream {
     stream
 }
 
-/// Does nothing: the connection works with every runtime.
+/// Does nothing, because simulated sockets work with any runtime.
 pub fn move_here(_: &mut TcpStream) -> io::Result<()> {
     Ok(())
 }

@@ -7,7 +7,6 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use std::time::Duration;
 
-/// The runtime of openraft in the simulator.
 #[derive(Debug)]
 pub struct RaftRuntime(TokioRuntime);
 

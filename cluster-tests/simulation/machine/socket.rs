@@ -11,20 +11,18 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// How long TCP waits before it asks for a connection again.
 const CONNECT_AGAIN: Duration = Duration::from_secs(1);
 
-/// Reads an address. The simulated network has no names.
+/// Parses a socket address. The simulated network has no DNS.
 pub async fn lookup_host(address: &str) -> io::Result<impl Iterator<Item = SocketAddr>> {
     let address = address.parse().map_err(io::Error::other)?;
     Ok(std::iter::once(address))
 }
 
-/// A port of the current host that accepts connections.
 pub struct TcpListener(SocketAddr);
 
 impl TcpListener {
-    /// Listens on a port.
+    /// Listens on a port of the current host.
     #[must_use]
     pub fn bind(port: u16) -> Self {
         network::with(|network| {
@@ -35,12 +33,12 @@ impl TcpListener {
         })
     }
 
-    /// Does nothing: no simulated socket blocks.
+    /// Does nothing, because simulated sockets never block.
     pub fn set_nonblocking(&self, _: bool) -> io::Result<()> {
         Ok(())
     }
 
-    /// Returns the listener: it works with every runtime.
+    /// Does nothing, because simulated sockets work with any runtime.
     pub fn from_std(listener: Self) -> io::Result<Self> {
         Ok(listener)
     }
@@ -68,7 +66,7 @@ impl Drop for TcpListener {
     }
 }
 
-/// One end of a connection.
+/// A simulated connection, identified by its local endpoint ID.
 pub struct TcpStream(u64);
 
 impl TcpStream {
@@ -89,13 +87,12 @@ impl TcpStream {
         }
     }
 
-    /// The host at the other end.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         let peer = network::with(|network| network.end(self.0).peer);
         Ok(network::address(peer, 0))
     }
 
-    /// Reads bytes, and leaves them for the next read.
+    /// Reads bytes without consuming them.
     pub async fn peek(&self, bytes: &mut [u8]) -> io::Result<usize> {
         let mut bytes = ReadBuf::new(bytes);
         poll_fn(|task| self.poll_peek(task, &mut bytes)).await
@@ -125,7 +122,7 @@ impl AsyncRead for TcpStream {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let count = ready!(self.poll_peek(task, into))?;
-        // The empty packet that has closed the connection stays.
+        // Leave the empty end-of-stream packet queued, so that later reads also see it.
         if count > 0 {
             network::with(|network| {
                 let received = &mut network.end(self.0).received;

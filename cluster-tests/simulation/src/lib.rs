@@ -1,5 +1,5 @@
-//! Runs the real consensus, state, feed and verifier in virtual time, under faults, and checks what the
-//! callers saw. `scripts/simulate` builds and runs it; `docs/contribute/simulator.md` describes it.
+//! Runs the real consensus, state, feed, and verifier code in virtual time with injected faults,
+//! and checks what clients observe. See `scripts/simulate` and `docs/contribute/simulator.md`.
 
 #![forbid(unsafe_code)]
 

@@ -12,13 +12,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{env, io, thread};
 
-/// The stack size of a simulation. openraft's futures are large without optimization.
+/// Unoptimized openraft futures need a large stack.
 const STACK_BYTES: usize = 16 << 20;
-/// A search of up to this many seeds prints the trace of each one.
+/// Per-seed trace hashes are printed only for searches up to this size.
 const TRACED_SEEDS_MAX: u64 = 64;
 
-/// Takes the first seed, the seed after the last one, and a time limit in seconds. The child
-/// processes of a search receive only their seed.
+/// Runs a search over a seed range (`FIRST END SECONDS`), or a single seed (`SEED`) when invoked as
+/// a child process.
 #[must_use]
 pub fn run(arguments: &[String]) -> ExitCode {
     let numbers: Result<Vec<u64>, _> = arguments.iter().map(|argument| argument.parse()).collect();

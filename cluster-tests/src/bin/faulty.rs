@@ -1,4 +1,4 @@
-//! `curfew` with faults for tests; see `curfew_platform::faults`.
+//! The `curfew` binary with fault injection enabled. See `curfew_platform::faults`.
 
 #![forbid(unsafe_code)]
 

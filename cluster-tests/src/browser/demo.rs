@@ -1,4 +1,4 @@
-//! `curfew demo`, as a user runs it in a terminal, and its page in a browser.
+//! Runs `curfew demo` and drives its web page.
 
 use crate::binary::{self, without_settings};
 use crate::browser::Browser;
@@ -16,7 +16,8 @@ const IS_ON_ONE_SCREEN: &str = "return ['DejaVu Sans', ''].every((font) => {
     return document.getElementById('nodes').getBoundingClientRect().bottom + scrollY <= innerHeight;
 })";
 
-/// Notes in `pressed` the text of the next button that is pressed, if that button has an action.
+/// A script that stores the label of the next clicked button in `pressed`, unless the button is
+/// disabled.
 const NOTE_PRESS: &str = "window.pressed = null;
     const note = ({ target }) => (pressed = target.ariaDisabled ? null : target.textContent);
     addEventListener('click', note, { capture: true, once: true })";
@@ -29,11 +30,7 @@ pub struct DemoProcess {
 }
 
 impl DemoProcess {
-    /// Starts the demo, and waits until it is ready. Returns it with the two addresses that it
-    /// prints.
-    ///
-    /// # Panics
-    /// When it does not start in time.
+    /// Starts the demo and waits until it is ready. Also returns the two URLs that it prints.
     #[must_use]
     pub fn start() -> (Self, [String; 2]) {
         let program = binary::plain();
@@ -48,8 +45,7 @@ impl DemoProcess {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&said).expect("a file"));
-        // A terminal gives each command a process group of its own, and sends Ctrl-C to the whole
-        // group.
+        // Use a new process group, as a shell does, so that Ctrl-C can be sent to the whole group.
         let process = binary::start(command.process_group(0)).expect("the demo can be started");
         let mut demo = Self { process, home };
         let addresses = wait_until("the demo prints two addresses", || {
@@ -72,10 +68,7 @@ impl DemoProcess {
         (demo, addresses)
     }
 
-    /// Presses Ctrl-C. Checks that the demo ends, and leaves no process and no file behind.
-    ///
-    /// # Panics
-    /// When it does.
+    /// Sends Ctrl-C and asserts that the demo exits without leaving processes or files behind.
     #[track_caller]
     pub fn interrupt(mut self) {
         kill_process_group(self.group(), Signal::INT).expect("the demo runs");
@@ -100,7 +93,7 @@ impl DemoProcess {
 
 impl Drop for DemoProcess {
     fn drop(&mut self) {
-        // As long as the demo was not waited for, no other process can have its id.
+        // The PID cannot be reused until the child is reaped, so signaling it is safe.
         if matches!(self.process.try_wait(), Ok(None)) {
             let _ = kill_process_group(self.group(), Signal::KILL);
             let _ = self.process.wait();
@@ -108,20 +101,19 @@ impl Drop for DemoProcess {
     }
 }
 
-/// The page of the demo in a browser.
+/// A page object for the demo.
 #[derive(Debug, Clone, Copy)]
 pub struct DemoPage<'a>(pub &'a Browser);
 
 impl DemoPage<'_> {
-    /// Waits until the main button offers this step, and presses it with the keyboard. The button
-    /// must have the focus.
+    /// Waits until the main button shows `label`, then presses Enter. The button must have focus.
     #[track_caller]
     pub fn takes_step(self, label: &str) {
         self.uses("#go", label, || self.0.presses("\n"));
     }
 
-    /// As [`Self::takes_step`], until the page offers another step. During an election, a login or a
-    /// logout can fail. The page then offers it again.
+    /// Repeats [`Self::run_step`] until the page advances, because a login or logout can fail
+    /// during an election.
     #[track_caller]
     pub fn completes_step(self, label: &str) {
         wait_for(&format!("the end of {label:?}"), || {
@@ -131,19 +123,19 @@ impl DemoPage<'_> {
         });
     }
 
-    /// Waits until the main button offers this step, and clicks it.
+    /// Waits until the main button shows `label`, then clicks it.
     #[track_caller]
     pub fn clicks_step(self, label: &str) {
         self.uses("#go", label, || self.0.clicks(label));
     }
 
-    /// Waits until the main button offers this step.
+    /// Waits until the main button is enabled and shows `label`.
     #[track_caller]
     pub fn offers(self, label: &str) {
         self.shows("body:not(.acting) #go:not([aria-disabled])", label);
     }
 
-    /// Waits until an element has this text in it, and returns all its text.
+    /// Waits until an element contains `text`, and returns its full text.
     #[track_caller]
     pub fn shows(self, selector: &str, text: &str) -> String {
         wait_until(&format!("{selector} shows {text:?}"), || {
@@ -158,7 +150,7 @@ impl DemoPage<'_> {
         })
     }
 
-    /// Gives a button the focus, and presses it with the keyboard.
+    /// Focuses a button and presses Enter.
     #[track_caller]
     pub fn presses(self, button: &str, label: &str) {
         self.uses(button, label, || {
@@ -170,8 +162,8 @@ impl DemoPage<'_> {
         });
     }
 
-    /// A button does nothing during an election, which a busy machine can cause at any time. Then this
-    /// presses again, as a visitor would.
+    /// Presses a button until the press registers. Buttons are disabled during elections, which can
+    /// happen at any time on a busy machine.
     #[track_caller]
     fn uses(self, button: &str, label: &str, press: impl Fn()) {
         wait_for(&format!("a press of {label:?}"), || {
@@ -186,17 +178,14 @@ impl DemoPage<'_> {
         });
     }
 
-    /// What the page reads from the demo.
+    /// Fetches the scenario state that the page displays.
     #[must_use]
     pub fn scenario(self) -> Value {
         self.0
             .run("return fetch('/story').then((answer) => answer.json())")
     }
 
-    /// Checks that the scenario fits on a laptop screen without scrolling.
-    ///
-    /// # Panics
-    /// If it does not fit.
+    /// Asserts that the scenario fits on a laptop screen without scrolling.
     #[track_caller]
     pub fn is_on_one_screen(self, state: &str) {
         for (width, height) in [(1440, 900), (1280, 800)] {

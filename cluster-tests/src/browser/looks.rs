@@ -3,30 +3,27 @@
 use crate::browser::Browser;
 use serde_json::json;
 
-/// The file `axe.min.js` of the npm package `axe-core`. It finds what hinders people with
-/// disabilities.
+/// The environment variable with the path to `axe.min.js`, from the `axe-core` accessibility
+/// checker.
 const AXE: &str = "AXE_CORE";
 const WIDE: (u32, u32) = (1280, 800);
 const NARROW: (u32, u32) = (360, 740);
 const SCREENS: [(u32, u32); 4] = [(1920, 1080), WIDE, (768, 1024), NARROW];
 
-/// Returns the findings, each as one text.
+/// A script that returns one message per accessibility violation.
 const FIND: &str = "return axe.run({ resultTypes: ['violations'], preload: false }).then(({ violations }) => \
                     violations.flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html}: ${node.failureSummary}`)))";
-/// Returns what does not fit, each as one text.
+/// A script that returns one message per layout problem.
 const MEASURE: &str = include_str!("looks.js");
 
-/// The checks of a page.
+/// Checks a page's layout and accessibility.
 #[derive(Debug)]
 pub struct Looks {
     axe: Option<String>,
 }
 
 impl Looks {
-    /// Without the environment variable `AXE_CORE`, it says that a part of the checks is skipped.
-    ///
-    /// # Panics
-    /// When the variable names no file.
+    /// Loads axe, or reports its checks as skipped if `AXE_CORE` is not set.
     #[must_use]
     pub fn load() -> Self {
         let path = std::env::var_os(AXE);
@@ -43,10 +40,7 @@ impl Looks {
         }
     }
 
-    /// Checks the page that the browser shows: [`fits`], then axe.
-    ///
-    /// # Panics
-    /// When something does not fit, or axe finds something.
+    /// Asserts that the current page has no layout problems or accessibility violations.
     #[track_caller]
     pub fn check(&self, browser: &Browser, page: &str) {
         fits(browser, page);
@@ -54,21 +48,18 @@ impl Looks {
         if browser.run("return typeof axe") == json!("undefined") {
             let _ = browser.run(axe);
         }
-        // axe is slow, and the other two screens have no elements or colours of their own.
+        // Run axe at only two sizes. It is slow, and the other sizes add no new elements or colors.
         finds_nothing(browser, page, &[WIDE, NARROW], FIND);
     }
 }
 
-/// Measures the page that the browser shows, on all screens.
-///
-/// # Panics
-/// When something does not fit (`looks.js`).
+/// Asserts that the current page has no layout problems at any screen size.
 #[track_caller]
 pub fn fits(browser: &Browser, page: &str) {
     finds_nothing(browser, page, &SCREENS, MEASURE);
 }
 
-/// Runs a script on each screen, in light and in dark. It must return an empty list.
+/// Asserts that `script` returns an empty list at each screen size, in both light and dark mode.
 #[track_caller]
 fn finds_nothing(browser: &Browser, page: &str, screens: &[(u32, u32)], script: &str) {
     for (width, height) in screens {

@@ -1,4 +1,4 @@
-//! A headless Chromium, driven over the WebDriver protocol of its `chromedriver`.
+//! Drives headless Chromium through `chromedriver`.
 
 pub mod demo;
 pub mod looks;
@@ -18,7 +18,7 @@ use test_support::DEADLINE;
 pub struct Browser {
     driver: Child,
     agent: ureq::Agent,
-    /// The address of the browser's session at the driver.
+    /// The URL of the WebDriver session.
     at: String,
     _profile: TempDir,
 }
@@ -27,7 +27,7 @@ impl Browser {
     /// Starts a browser.
     ///
     /// # Errors
-    /// When `chromium` or `chromedriver` is not installed.
+    /// If `chromium` or `chromedriver` is not installed.
     pub fn start() -> Result<Self, String> {
         for program in ["chromium", "chromedriver"] {
             let version = Command::new(program)
@@ -101,35 +101,30 @@ impl Browser {
         );
     }
 
-    /// Opens an address.
     pub fn go(&self, url: &str) {
         self.command("/url", &json!({ "url": url }));
     }
 
-    /// Presses the browser's Back button.
     pub fn back(&self) {
         self.command("/back", &json!({}));
     }
 
-    /// Presses the browser's Forward button.
     pub fn forward(&self) {
         self.command("/forward", &json!({}));
     }
 
-    /// Loads the page again.
     pub fn reload(&self) {
         self.command("/refresh", &json!({}));
     }
 
-    /// Opens a new window, and continues in it.
+    /// Opens a new window and switches to it.
     #[track_caller]
     pub fn opens_window(&self) {
         let opened = self.command("/window/new", &json!({"type": "tab"}));
         self.command("/window", &json!({"handle": opened["handle"]}));
     }
 
-    /// Continues in the other window. Waits for that window, because a link may still be opening
-    /// it.
+    /// Switches to the other window, waiting for it to open if necessary.
     #[track_caller]
     pub fn turns(&self) {
         let here = self.look("/window").expect("a window");
@@ -145,8 +140,7 @@ impl Browser {
         self.command("/window", &json!({ "handle": other }));
     }
 
-    /// Shows the pages of this window as a screen of this size does, in light or dark. `scheme` is
-    /// `light` or `dark`.
+    /// Emulates a screen size and a color scheme (`light` or `dark`).
     pub fn looks(&self, width: u32, height: u32, scheme: &str) {
         let screen =
             json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
@@ -166,7 +160,7 @@ impl Browser {
         )
     }
 
-    /// The visible part of the page, as a PNG file in base64.
+    /// Captures the viewport as a base64-encoded PNG.
     #[must_use]
     pub fn picture(&self) -> String {
         self.look("/screenshot")
@@ -175,13 +169,12 @@ impl Browser {
             .expect("a picture")
     }
 
-    /// Runs a script in the page, and returns its result. If that is a promise, this waits for it.
+    /// Runs a script in the page and returns its result, awaiting it if it is a promise.
     #[must_use]
     pub fn run(&self, script: &str) -> Value {
         self.command("/execute/sync", &json!({"script": script, "args": []}))
     }
 
-    /// Waits until the page shows this text.
     #[track_caller]
     pub fn sees(&self, text: &str) {
         wait_until(&format!("the page shows {text:?}"), || {
@@ -194,7 +187,7 @@ impl Browser {
         });
     }
 
-    /// Waits until an expression of JavaScript is true in the page.
+    /// Waits until a JavaScript expression is truthy.
     #[track_caller]
     pub fn waits(&self, expression: &str) {
         let script = format!(
@@ -206,14 +199,14 @@ impl Browser {
         });
     }
 
-    /// Types into the field with this name. A `\n` presses Enter.
+    /// Types into the named input field. A `\n` presses Enter.
     #[track_caller]
     pub fn types(&self, field: &str, text: &str) {
         let field = self.element(&format!("//input[@name='{field}']"));
         self.command(&format!("/element/{field}/value"), &json!({ "text": text }));
     }
 
-    /// Types into the element that has the focus, as [`Self::types`] does.
+    /// Types into the focused element. A `\n` presses Enter.
     #[track_caller]
     pub fn presses(&self, text: &str) {
         let focused = self
@@ -229,8 +222,8 @@ impl Browser {
         );
     }
 
-    /// Clicks the first button, link, check box or summary with this text. If a dialog is open, only
-    /// its elements count.
+    /// Clicks the first button, link, checkbox, or summary that contains `text`. If a dialog is
+    /// open, only the dialog is searched.
     #[track_caller]
     pub fn clicks(&self, text: &str) {
         let found = self.element(&format!(
@@ -240,7 +233,7 @@ impl Browser {
         self.command(&format!("/element/{found}/click"), &json!({}));
     }
 
-    /// The warnings and errors of the browser's console since the last call.
+    /// Returns the console warnings and errors logged since the last call.
     #[must_use]
     pub fn complaints(&self) -> Vec<String> {
         let lines = self.command("/se/log", &json!({"type": "browser"}));
@@ -252,7 +245,7 @@ impl Browser {
             .collect()
     }
 
-    /// What the page has asked other hosts for.
+    /// Returns the URLs that the page requested from other origins.
     #[must_use]
     pub fn foreign(&self) -> Value {
         self.run("return performance.getEntriesByType('resource').map(({ name }) => name).filter((name) => new URL(name).origin !== location.origin)")
@@ -288,7 +281,7 @@ impl Browser {
     }
 }
 
-/// The value that the driver has answered.
+/// Extracts the value or error message from a WebDriver response.
 fn read(sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<Value, String> {
     let mut answer = answer_of(sent).map_err(|error| error.to_string())?;
     if (200..300).contains(&answer.status) {
@@ -300,7 +293,7 @@ fn read(sent: Result<ureq::http::Response<ureq::Body>, ureq::Error>) -> Result<V
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The driver ends the browser with the session.
+        // Deleting the session closes the browser.
         let _ = self.agent.delete(&self.at).call();
         let _ = self.driver.kill();
         let _ = self.driver.wait();

@@ -9,17 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 use std::path::Path;
 
-/// Whether this run makes the pictures.
 #[must_use]
 pub fn are_wanted() -> bool {
     std::env::var_os("CURFEW_MAKE_PICTURES").is_some()
 }
 
-/// Saves what the browser shows in a window of this size as `docs/pictures/<name>.png`, if pictures
-/// are wanted.
-///
-/// # Panics
-/// When the file cannot be written.
+/// Saves a screenshot of the given size as `docs/pictures/<name>.png`, if screenshots are enabled.
 pub fn save(browser: &Browser, (width, height): (u32, u32), name: &str) {
     if are_wanted() {
         let picture = taken(browser, (width, height));
@@ -31,7 +26,7 @@ pub fn save(browser: &Browser, (width, height): (u32, u32), name: &str) {
     }
 }
 
-/// What a window of this size shows, in base64.
+/// Returns a base64-encoded screenshot of the given size.
 fn taken(browser: &Browser, (width, height): (u32, u32)) -> String {
     browser.devtools("Emulation.setScrollbarsHidden", &json!({"hidden": true}));
     browser.looks(width, height, "light");

@@ -1,4 +1,4 @@
-//! Converts recorded lines to the checker's model. Line `n` becomes call `n`.
+//! Converts recorded entries to the checker's model. Entry `n` becomes call `n`.
 
 use crate::history::{HistoryLine, Operation, OperationOutcome};
 use history_checker::history::{
@@ -10,10 +10,11 @@ use std::collections::HashMap;
 pub(super) struct Conversion<'a> {
     pub(super) history: History,
     lines: &'a [HistoryLine],
-    /// The calls that the lines only imply, with their descriptions. They are numbered after the lines.
+    /// Calls that were inferred instead of recorded, with their descriptions. They are numbered
+    /// after the entries.
     implied: Vec<(Call, String)>,
     users: HashMap<&'a str, u64>,
-    /// The start and the user of each session ID.
+    /// Maps each session ID to the call that started the session and its user.
     sessions: HashMap<&'a str, (CallNumber, Option<u64>)>,
     saves: HashMap<(&'a str, u64), CallNumber>,
 }
@@ -52,7 +53,7 @@ impl<'a> Conversion<'a> {
         this
     }
 
-    /// Shows a call as it was recorded, with the real IDs and error codes.
+    /// Formats a call as it was recorded, with the real IDs and error codes.
     pub(super) fn describe(&self, call: &Call) -> String {
         match self.lines.get(call.number) {
             Some(line) => line.to_string(),
@@ -164,7 +165,8 @@ impl<'a> Conversion<'a> {
         *self.users.entry(name).or_insert(next)
     }
 
-    /// A test may start a session without recording it. Its user and start time are then unknown.
+    /// Returns a session's start call and user. If the start was not recorded, adds one with an
+    /// unknown user and time.
     fn session(&mut self, id: &'a str) -> (CallNumber, Option<u64>) {
         if !self.sessions.contains_key(id) {
             let start = Call {

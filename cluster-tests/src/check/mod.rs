@@ -13,8 +13,8 @@ use convert::Conversion;
 use history_checker::history::FeedEvent;
 use std::collections::BTreeSet;
 
-/// Checks a history, whose lines may be in any order. `max_staleness_ms` is the policy's value. A
-/// verifier must follow the same rules as a node that reads with `local`.
+/// Checks history entries, which may be in any order, against the policy's `max_staleness_ms`.
+/// Verifiers are held to the same rules as `local` reads.
 #[must_use]
 pub fn history(lines: &[HistoryLine], max_staleness_ms: u64) -> Vec<Violation> {
     let conversion = Conversion::new(lines, max_staleness_ms);
@@ -41,10 +41,7 @@ pub fn feeds(subscribers: &[Vec<ReceivedEvent>], acknowledged: &BTreeSet<u64>) -
     history_checker::check_feed(&streams, acknowledged.iter().copied())
 }
 
-/// Fails if there are violations, and lists them all.
-///
-/// # Panics
-/// When there is a violation.
+/// Panics with a list of the violations, if there are any.
 #[track_caller]
 pub fn none_of(violations: &[Violation]) {
     let messages: Vec<String> = violations.iter().map(Violation::to_string).collect();

@@ -66,7 +66,7 @@ fn breaks(rules: &[&str], lines: &[HistoryLine]) {
     assert_eq!(broken_rules(lines), rules, "{lines:#?}");
 }
 
-/// Like `breaks`, for lines that follow the session's start.
+/// Like `assert_violations`, but prepends an entry that starts the session.
 #[track_caller]
 fn then_breaks(rules: &[&str], lines: &[&HistoryLine]) {
     let start = started(1, 0, 10);
@@ -90,7 +90,7 @@ fn rule_3_no_strict_accept_after_the_acknowledgement() {
     then_breaks(&[], &[&revocation(20, 30, Unknown), &accept]);
     then_breaks(&[STRICT_READ_STALE], &[&all_revoked(None), &accept]);
     then_breaks(&[], &[&all_revoked(Some("s")), &accept]);
-    // In the log, the start is after the revocation of all sessions.
+    // The session starts after the revocation in log order, so it stays active.
     let lines = [started(3, 0, 40), all_revoked(None), yes(2, true, 41, 50)];
     breaks(&[], &lines);
 }
@@ -118,7 +118,7 @@ fn rule_4_one_instant_of_ending_fits_all() {
     then_breaks(&rules, &[&unknown, &reject(2, 31, 40), &accept]);
     then_breaks(&rules[..1], &[&unknown, &reject(3, 31, 40), &accept]);
     then_breaks(&[], &[&unknown, &reject(2, 31, 60), &accept]);
-    // The only possible revocation was over before the accept began.
+    // The only revocation finished before the successful read began.
     let (revoke, accept) = (revoked(2, 20, 30), yes(2, true, 35, 60));
     let rules = [STRICT_READ_STALE, NO_REVOCATION_POINT];
     then_breaks(&rules, &[&revoke, &accept, &reject(3, 40, 65)]);
@@ -159,8 +159,8 @@ fn rule_10_an_acknowledged_session_is_found() {
     then_breaks(&[], &[&not_found(9)]);
 }
 
-/// Simulates a cluster with one variable. Each operation takes effect at one moment between its
-/// beginning and its end, so the history is valid.
+/// Generates a linearizable history of one session, in which each operation takes effect atomically
+/// between its start and end.
 fn good_history(rng: &mut Rng) -> Vec<HistoryLine> {
     let (mut at, mut index, mut lines) = (0, 0, vec![]);
     let (mut active, mut told_by) = (false, [false; 4]);
@@ -207,7 +207,7 @@ fn valid_histories_pass_and_changed_ones_fail() {
     assert_eq!(caught, planted, "a lie went unnoticed");
 }
 
-/// Copies of a valid history, each with one change that makes it impossible.
+/// Returns copies of a valid history, each with one change that makes it invalid.
 fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
     let mut bad = Vec::new();
     let done: Vec<usize> = (0..good.len())
@@ -224,7 +224,8 @@ fn lies(good: &[HistoryLine]) -> Vec<Vec<HistoryLine>> {
         .iter()
         .position(|line| matches!(line.ending, Refused { .. }))
     {
-        // Move a refusal to a time before the first revocation, or turn it into a strict accept.
+        // Move a rejected read before the first revocation, or turn it into a successful strict
+        // read.
         let mut lines = good.to_vec();
         lines[at].t0 = good[0].t1 + 1;
         lines[at].t1 = good[0].t1 + 1;
@@ -270,7 +271,8 @@ fn session_of_a_refused_start_is_found() {
     assert_eq!(rules(Unknown, &["s", "a", "b"]), [SESSION_WITHOUT_START]);
 }
 
-/// The rules that a sequence of operations breaks. A step with an outcome is a save, and others are loads.
+/// Returns the rules that `steps` violate. A step with an outcome is a save; a step without one is
+/// a load.
 fn value_rules(steps: &[(u64, Option<Outcome>)]) -> Vec<&'static str> {
     let lines = steps.iter().zip(0..).map(|((save, ending), at)| {
         let (session, save) = ("s".to_owned(), *save);

@@ -5,7 +5,7 @@ use crate::binary;
 use std::process::{Command, Stdio};
 
 impl TestCluster {
-    /// A command with the root key, and with the addresses and the configuration of node 1.
+    /// Builds a CLI command that targets node 1 with the root key.
     #[must_use]
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(binary::with_faults());
@@ -21,10 +21,10 @@ impl TestCluster {
         command
     }
 
-    /// Runs a [`Self::command`] to its end, and returns what it has printed.
+    /// Runs a CLI command and returns its standard output.
     ///
     /// # Panics
-    /// When it fails.
+    /// If the command fails.
     #[track_caller]
     pub fn run_command(&self, arguments: &[&str]) -> String {
         let started = binary::start(&mut self.command(arguments));

@@ -20,18 +20,18 @@ pub struct ClusterPlan {
     spares: u64,
     settings: Vec<String>,
     pub(super) has_production_timers: bool,
-    /// The fields in which applications keep the user. `None`: the `redis` listener is off.
+    /// The session fields that identify the user, or `None` to disable the `redis` listener.
     redis_user_fields: Option<Vec<String>>,
     has_sentinels: bool,
     peers_seen_by: Vec<(u64, Vec<u64>)>,
-    /// `None` means the node with fault injection, and a proxy on every link.
+    /// If `None`, the cluster uses the fault-injecting binary and a proxy on every link.
     released: Option<PathBuf>,
     has_relays: bool,
     under: Option<PathBuf>,
 }
 
 impl ClusterPlan {
-    /// Plans `members` nodes that list each other. `scenario` is the name of the test.
+    /// Creates a plan for a cluster of `members` nodes. `scenario` is the test name.
     #[must_use]
     pub fn new(scenario: &str, members: u64) -> Self {
         Self {
@@ -57,14 +57,15 @@ impl ClusterPlan {
         self
     }
 
-    /// Gives each node of a [released](Self::released) program one proxy, through which all others reach it.
+    /// Routes each node's incoming peer traffic through one proxy. Requires
+    /// [`Self::release_binary`].
     #[must_use]
     pub fn behind_relays(mut self) -> Self {
         self.has_relays = true;
         self
     }
 
-    /// Keeps all files in a new directory in `folder`, not in the system's temporary directory. The
+    /// Creates the cluster's directory in `dir` instead of the system's temporary directory. The
     /// caller must remove it.
     #[must_use]
     pub fn under(mut self, folder: &Path) -> Self {
@@ -112,22 +113,22 @@ impl ClusterPlan {
         timers::merge(relaxed.iter().chain(&self.settings))
     }
 
-    /// Lets each node answer as a Sentinel. It needs [`Self::redis`].
+    /// Enables the Sentinel listener on every node. Requires [`Self::redis`].
     #[must_use]
     pub fn sentinels(mut self) -> Self {
         self.has_sentinels = true;
         self
     }
 
-    /// Lets applications keep their sessions in the nodes, as in Redis. `user_fields` are the fields
-    /// in which applications without a login library keep the user.
+    /// Enables the `redis` listener. `user_fields` are the session fields that identify the user in
+    /// applications without a login library.
     #[must_use]
     pub fn redis(mut self, user_fields: &[&str]) -> Self {
         self.redis_user_fields = Some(user_fields.iter().map(|&field| field.to_owned()).collect());
         self
     }
 
-    /// Makes node `id` list only these peers, to test a wrong list.
+    /// Overrides the peer list of node `id`, to test misconfiguration.
     #[must_use]
     pub fn peers_seen_by(mut self, id: u64, peers: &[u64]) -> Self {
         self.peers_seen_by.push((id, peers.to_vec()));
@@ -135,10 +136,9 @@ impl ClusterPlan {
     }
 }
 
-/// The cluster secret that every node has at first.
 pub const FIRST_SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// Stands for the node that dials, on a link that all others share.
+/// The placeholder source ID of a relay link, which all nodes share.
 pub(super) const ANY_NODE: u64 = 0;
 
 /// The addresses and files of one node.
@@ -199,7 +199,7 @@ impl Layout {
                 .map(|it| ((ANY_NODE, it.id), open(it.peer)))
                 .collect()
         };
-        // Free the ports only now. Otherwise a proxy could get the port of a node.
+        // Release the ports only after the proxies are bound, so that no proxy takes a node's port.
         drop(held);
         drop(turn);
         let layout = Self {
@@ -263,8 +263,7 @@ impl Layout {
             .expect("the settings can be written");
     }
 
-    /// Sets the cluster secrets that a node reads at its next start. The node wraps keys with the
-    /// first one.
+    /// Writes the cluster secrets for a node's next start. The first secret is used to wrap keys.
     pub(super) fn write_cluster_secrets(&self, id: u64, secrets: &[&str]) {
         let file = self.secret_file(id);
         let _ = std::fs::remove_file(&file);
@@ -278,7 +277,7 @@ impl Layout {
     }
 
     pub(super) fn write_wall_offset(&self, id: u64, offset_ms: i64, synchronised: bool) {
-        // Write to another file and rename it, so that the node never reads half a number.
+        // Write and rename, so that the node never reads a partial file.
         let file = self.folder().join(format!("wall-offset-{id}"));
         let part = file.with_extension("part");
         let word = if synchronised {
@@ -298,8 +297,7 @@ impl Layout {
             .iter()
             .filter_map(|it| serde_json::to_string(it).ok())
             .collect();
-        // The test has already failed. If the history cannot be written, that must not hide the
-        // reason.
+        // Ignore write errors, which would hide the original test failure.
         let _ = std::fs::write(self.folder().join("history.jsonl"), lines.join("\n"));
         self.folder.take().map(TempDir::keep).unwrap_or_default()
     }
@@ -394,8 +392,7 @@ fn seat(folder: &Path, binary: &Path, id: u64, addresses: &[SocketAddr]) -> Seat
     }
 }
 
-/// Sets the environment variables for fault injection: the file with the offset of a node's wall
-/// clock, and the proxies through which it reaches the others.
+/// Configures each node with a clock offset file and with proxies to its peers.
 fn open_to_faults(folder: &Path, seats: &mut [Seat]) -> Vec<((u64, u64), ProxyLink)> {
     for seat in seats.iter_mut() {
         let offset_file = folder
@@ -408,7 +405,8 @@ fn open_to_faults(folder: &Path, seats: &mut [Seat]) -> Vec<((u64, u64), ProxyLi
     open_links(seats)
 }
 
-/// Opens a proxy for each ordered pair of nodes, and tells each node the addresses of its proxies.
+/// Opens a proxy for each ordered pair of nodes, and adds the proxy addresses to each node's
+/// environment.
 fn open_links(seats: &mut [Seat]) -> Vec<((u64, u64), ProxyLink)> {
     let peers: Vec<(u64, SocketAddr)> = seats.iter().map(|it| (it.id, it.peer)).collect();
     let mut links = Vec::new();
@@ -433,8 +431,8 @@ fn open_links(seats: &mut [Seat]) -> Vec<((u64, u64), ProxyLink)> {
     links
 }
 
-/// Binds free addresses. On Linux each cluster has its own loopback address. No outgoing connection
-/// uses it, so a killed node finds its port still free when it restarts.
+/// Reserves free addresses by binding them. On Linux, each cluster gets a dedicated loopback IP
+/// that outgoing connections never use, so a killed node's ports stay free until it restarts.
 pub fn hold_addresses(count: usize) -> Vec<TcpListener> {
     static CLUSTERS: AtomicU16 = AtomicU16::new(1);
     let ip = if cfg!(target_os = "linux") {

@@ -47,7 +47,7 @@ impl TestCluster {
         Self::formed_as(ClusterPlan::new(scenario, nodes))
     }
 
-    /// Starts the nodes of `plan` that are not spares, and waits until all are fresh.
+    /// Starts all non-spare nodes in `plan`, and waits until they are fresh.
     #[must_use]
     pub fn formed_as(plan: ClusterPlan) -> Self {
         let cluster = Self::planned(plan);
@@ -56,7 +56,7 @@ impl TestCluster {
         cluster
     }
 
-    /// Creates the directories and settings of `plan`. Starts no node.
+    /// Creates the directories and configuration files without starting any nodes.
     #[must_use]
     pub fn planned(plan: ClusterPlan) -> Self {
         let layout = Layout::arrange(plan);
@@ -76,25 +76,24 @@ impl TestCluster {
         self.layout.members().for_each(|id| self.start(id));
     }
 
-    /// Starts one node, and does not wait for it.
+    /// Starts a node without waiting for it to become ready.
     pub fn start(&self, id: u64) {
         self.with(id, NodeProcess::start);
     }
 
-    /// From its next start on, the node speaks peer protocols only up to this version, like another
-    /// release.
+    /// Caps the node's peer protocol version from its next start, to simulate a different release.
     pub fn speaks(&self, id: u64, protocol: u64) {
         self.with(id, |node| {
             node.set_environment("CURFEW_FAULT_PROTOCOL", &protocol.to_string())
         });
     }
 
-    /// From its next start on, the node speaks the newest peer protocol that its program knows.
+    /// Removes the protocol version cap, effective at the node's next start.
     pub fn speaks_newest(&self, id: u64) {
         self.with(id, |node| node.unset_environment("CURFEW_FAULT_PROTOCOL"));
     }
 
-    /// From its next start on, the node has this variable in its environment.
+    /// Sets an environment variable, effective at the node's next start.
     pub fn sets(&self, id: u64, name: &str, value: &str) {
         self.with(id, |node| node.set_environment(name, value));
     }
@@ -104,18 +103,17 @@ impl TestCluster {
         self.with(id, |node| node.set_binary(binary));
     }
 
-    /// Sends SIGKILL. The process is gone when this returns.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&self, id: u64) {
         self.with(id, NodeProcess::kill);
     }
 
-    /// Sends SIGTERM, and waits until the process has ended.
+    /// Sends SIGTERM and waits for the process to exit.
     pub fn terminate(&self, id: u64) -> ExitStatus {
         self.with(id, NodeProcess::terminate);
         self.exit(id)
     }
 
-    /// Waits until the process has ended by itself.
     pub fn exit(&self, id: u64) -> ExitStatus {
         crate::facts::wait_for(&format!("the end of node {id}"), || {
             self.with(id, NodeProcess::exited)
@@ -132,7 +130,6 @@ impl TestCluster {
         self.with(id, NodeProcess::resume);
     }
 
-    /// The process id of a running node.
     #[must_use]
     pub fn pid(&self, id: u64) -> u32 {
         self.with(id, |node| node.pid())
@@ -143,19 +140,18 @@ impl TestCluster {
         self.with(id, |node| node.wipe());
     }
 
-    /// A node's data directory.
     #[must_use]
     pub fn data_dir(&self, id: u64) -> &Path {
         &self.layout.seat(id).data_dir
     }
 
-    /// Corrects a node's list of peers, for its next start.
+    /// Undoes [`ClusterPlan::override_peers`], effective at the node's next start.
     pub fn correct_peers(&self, id: u64) {
         self.layout.write_settings(id, true);
     }
 
-    /// Replaces a node's cluster secrets, for its next start. The node wraps keys with the first
-    /// one.
+    /// Replaces a node's cluster secrets, effective at its next start. The first secret is used to
+    /// wrap keys.
     pub fn give_secrets(&self, id: u64, secrets: &[&str]) {
         secrets
             .iter()
@@ -163,25 +159,22 @@ impl TestCluster {
         self.layout.write_cluster_secrets(id, secrets);
     }
 
-    /// A node's configuration file.
     #[must_use]
     pub fn config_file(&self, id: u64) -> &Path {
         &self.layout.seat(id).config_file
     }
 
-    /// The file with a node's log output.
     #[must_use]
     pub fn log_file(&self, id: u64) -> &Path {
         &self.layout.seat(id).log_file
     }
 
-    /// The log output of a node so far.
     #[must_use]
     pub fn log(&self, id: u64) -> String {
         std::fs::read_to_string(self.log_file(id)).unwrap_or_default()
     }
 
-    /// The nodes whose process runs and is not paused.
+    /// Returns the IDs of the nodes that are running and not paused.
     #[must_use]
     pub fn running(&self) -> Vec<u64> {
         let mut nodes = self
@@ -194,49 +187,47 @@ impl TestCluster {
             .collect()
     }
 
-    /// The address of a node's `api` listener.
+    /// Returns the address of a node's `api` listener.
     #[must_use]
     pub fn api(&self, id: u64) -> String {
         self.layout.seat(id).api.to_string()
     }
 
-    /// The address of a node's `admin` listener.
+    /// Returns the address of a node's `admin` listener.
     #[must_use]
     pub fn admin(&self, id: u64) -> String {
         self.layout.seat(id).admin.to_string()
     }
 
-    /// The address of a node's `peer` listener, which other nodes reach without a proxy.
+    /// Returns the address of a node's `peer` listener, bypassing the proxies.
     #[must_use]
     pub fn peer(&self, id: u64) -> String {
         self.layout.seat(id).peer.to_string()
     }
 
-    /// The address of a node's `redis` listener, if the plan turns it on.
+    /// Returns the address reserved for a node's `redis` listener.
     #[must_use]
     pub fn redis(&self, id: u64) -> SocketAddr {
         self.layout.seat(id).redis
     }
 
-    /// The address of a node's Sentinel, if the plan turns it on.
+    /// Returns the address reserved for a node's Sentinel listener.
     #[must_use]
     pub fn sentinel(&self, id: u64) -> SocketAddr {
         self.layout.seat(id).sentinel
     }
 
-    /// Whether the plan turns the `redis` listener on.
     #[must_use]
     pub fn has_redis(&self) -> bool {
         self.layout.has_redis()
     }
 
-    /// The root API key.
     #[must_use]
     pub fn root_key(&self) -> &str {
         &self.layout.root_key
     }
 
-    /// From now on, clients use another root API key, because the test has replaced it.
+    /// Sets the root API key for new clients. Call this after rotating the key.
     pub fn use_root_key(&mut self, key: &str) {
         self.recorder.secrets.learn(&self.layout.root_key);
         key.clone_into(&mut self.layout.root_key);
@@ -253,8 +244,8 @@ impl TestCluster {
         self.layout.write_wall_offset(id, offset_ms, true);
     }
 
-    /// A client that records its operations in the history. It retries requests that were not
-    /// applied, unless the cluster runs on [production timers](ClusterPlan::production_timers).
+    /// Creates a client that records its operations in the history. It retries requests that were
+    /// not applied, unless the cluster uses [production timers](ClusterPlan::production_timers).
     #[must_use]
     pub fn client(&self, name: &str) -> RecordingClient {
         let client = RecordingClient::new(
@@ -270,14 +261,14 @@ impl TestCluster {
         }
     }
 
-    /// The `max_staleness_ms` with which the cluster was formed.
+    /// Returns the cluster's initial `max_staleness_ms`.
     #[must_use]
     pub fn max_staleness_ms(&self) -> u64 {
         timers::max_staleness_ms(&self.layout.plan().all_settings())
     }
 
-    /// Follows the feed from node `on`, and continues at another node if the connection breaks.
-    /// `query` is added to the URL, without its `?`.
+    /// Subscribes to the feed on node `id`, failing over to other nodes if the connection breaks.
+    /// `query` is a query string without the leading `?`.
     #[must_use]
     pub fn follow(&self, on: u64, after: Option<&str>, query: &str) -> FeedSubscriber {
         let mut addresses = self.layout.addresses();
@@ -289,7 +280,7 @@ impl TestCluster {
         FeedSubscriber::open(addresses, &self.layout.root_key, after, query)
     }
 
-    /// Like [`TestCluster::follow`], but uses only that node, even after the connection breaks.
+    /// Like [`Self::subscribe`], but always reconnects to the same node.
     #[must_use]
     pub fn follow_only(&self, on: u64, after: Option<&str>) -> FeedSubscriber {
         let addresses = self
@@ -301,7 +292,7 @@ impl TestCluster {
         FeedSubscriber::open(addresses, &self.layout.root_key, after, "")
     }
 
-    /// Follows the feed at that node only, with this API key.
+    /// Like [`Self::subscribe_pinned`], but uses the given API key.
     #[must_use]
     pub fn follow_with_key(&self, on: u64, key: &str) -> FeedSubscriber {
         let addresses = self
@@ -313,7 +304,7 @@ impl TestCluster {
         FeedSubscriber::open(addresses, key, None, "")
     }
 
-    /// Opens a stream of the feed at that node, and stops reading after the first event.
+    /// Subscribes to the feed on node `id`, but stops reading after the first event.
     #[must_use]
     #[track_caller]
     pub fn stall(&self, on: u64, after: Option<&str>) -> Stalled {
@@ -326,13 +317,12 @@ impl TestCluster {
         Stalled::open(&address, &self.layout.root_key, after)
     }
 
-    /// The history of the clients.
     #[must_use]
     pub fn recorder(&self) -> &Recorder {
         &self.recorder
     }
 
-    /// The status of a node and its view of the cluster; `None` if the node does not answer.
+    /// Fetches a node's view of the cluster, or returns `None` if the request fails.
     #[must_use]
     pub fn status(&self, id: u64) -> Option<StatusResponse> {
         let answer = self
@@ -355,10 +345,10 @@ impl TestCluster {
             .ok()
     }
 
-    /// One metric of a node, summed over its labels.
+    /// Returns the value of a node's metric, summed over all labels.
     ///
     /// # Panics
-    /// When the node does not answer, or has no such metric.
+    /// If the node does not respond or has no such metric.
     #[must_use]
     pub fn metric(&self, id: u64, name: &str) -> f64 {
         let answer = self
@@ -379,13 +369,13 @@ impl TestCluster {
         values.iter().sum()
     }
 
-    /// The leader that every running node names; `None` if they differ.
+    /// Returns the leader if all running nodes agree on one.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         self.leader_among(&self.running())
     }
 
-    /// The leader, if all of these nodes name the same one, and it is one of these nodes.
+    /// Returns the leader if all `nodes` agree on one and it is among them.
     #[must_use]
     pub fn leader_among(&self, nodes: &[u64]) -> Option<u64> {
         let named: Option<Vec<u64>> = nodes
@@ -397,13 +387,12 @@ impl TestCluster {
         (nodes.contains(first) && named.iter().all(|it| it == first)).then_some(*first)
     }
 
-    /// Waits until every running node names the same running leader.
+    /// Waits until all running nodes agree on a running leader.
     #[track_caller]
     pub fn wait_leader(&self) -> u64 {
         crate::facts::wait_for("a leader that every running node names", || self.leader())
     }
 
-    /// A running node that is not the leader.
     #[track_caller]
     pub fn a_follower(&self) -> u64 {
         let leader = self.wait_leader();
@@ -444,7 +433,6 @@ impl TestCluster {
         })
     }
 
-    /// Waits until a node has applied `index`.
     #[track_caller]
     pub fn applied(&self, id: u64, index: u64) {
         wait_until(&format!("node {id} has applied {index}"), || {
@@ -457,40 +445,40 @@ impl TestCluster {
         });
     }
 
-    /// Changes the links between two nodes in both directions.
+    /// Sets the state of the links between two nodes, in both directions.
     pub fn set_links(&self, a: u64, b: u64, state: LinkState) {
         self.layout
             .links(|from, to| (from, to) == (a, b) || (from, to) == (b, a))
             .for_each(|link| link.set(state));
     }
 
-    /// Changes the link by which one node dials another.
+    /// Sets the state of the link for connections that `source` opens to `target`.
     pub fn set_link(&self, dials: u64, dialled: u64, state: LinkState) {
         self.layout
             .links(|from, to| (from, to) == (dials, dialled))
             .for_each(|link| link.set(state));
     }
 
-    /// As [`Self::set_link`], but new connections work.
+    /// Like [`Self::set_link`], but affects only existing connections.
     pub fn set_open_connections(&self, dials: u64, dialled: u64, state: LinkState) {
         self.layout
             .links(|from, to| (from, to) == (dials, dialled))
             .for_each(|link| link.set_open(state));
     }
 
-    /// Changes the relay in front of a node. See [`ClusterPlan::behind_relays`].
+    /// Sets the state of the relay in front of a node. See [`ClusterPlan::behind_relays`].
     pub fn set_relay(&self, id: u64, state: LinkState) {
         self.set_link(files::ANY_NODE, id, state);
     }
 
-    /// Changes all links of a node in both directions.
+    /// Sets the state of all links to and from a node.
     pub fn set_links_of(&self, id: u64, state: LinkState) {
         self.layout
             .links(|from, to| from == id || to == id)
             .for_each(|link| link.set(state));
     }
 
-    /// Cuts a node off from all others.
+    /// Partitions a node from all others.
     pub fn cut_off(&self, id: u64) {
         self.set_links_of(id, LinkState::Cut);
     }
@@ -512,7 +500,8 @@ impl TestCluster {
             .unwrap_or_else(|| panic!("there is no node {id}")))
     }
 
-    /// The last log lines of a node whose process has ended, for an error message.
+    /// Returns the exit status and last log lines of a node that has exited, for use in error
+    /// messages.
     fn last_words(&self, id: u64) -> String {
         match self.with(id, NodeProcess::exited) {
             Some(status) => format!(" (it ended: {status}: {})", tail(&self.log(id), 3)),
@@ -522,8 +511,8 @@ impl TestCluster {
 }
 
 impl TestCluster {
-    /// Searches the logs and data directories of the nodes for secrets: those of the clients, the
-    /// root key and the first cluster secret.
+    /// Scans logs and data directories for client secrets, the root key, and the initial cluster
+    /// secret.
     fn leaks(&self) -> Vec<String> {
         let secrets = &self.recorder.secrets;
         [&self.layout.root_key, FIRST_SECRET]
@@ -566,7 +555,7 @@ fn tail(text: &str, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// The value in a line of the Prometheus text format, if the line is of the metric `name`.
+/// Parses the value from a Prometheus text line if the line belongs to metric `name`.
 pub fn metric_value(line: &str, name: &str) -> Option<f64> {
     let rest = line.strip_prefix(name)?;
     if !rest.starts_with(['{', ' ']) {

@@ -44,7 +44,6 @@ impl NodeProcess {
         self.ended = None;
     }
 
-    /// Sets an environment variable for the next starts.
     pub(super) fn set_environment(&mut self, name: &str, value: &str) {
         self.unset_environment(name);
         self.seat
@@ -52,12 +51,10 @@ impl NodeProcess {
             .push((name.to_owned(), value.to_owned()));
     }
 
-    /// Removes an environment variable for the next starts.
     pub(super) fn unset_environment(&mut self, name: &str) {
         self.seat.environment.retain(|(known, _)| known != name);
     }
 
-    /// Sets the binary to use for subsequent starts.
     pub(super) fn set_binary(&mut self, binary: &Path) {
         binary.clone_into(&mut self.seat.binary);
     }
@@ -82,7 +79,7 @@ impl NodeProcess {
         self.paused = false;
     }
 
-    /// How the process ended, if it has.
+    /// Returns the exit status if the process has exited.
     pub(super) fn exited(&mut self) -> Option<ExitStatus> {
         if let Some(status) = self.process.as_ref().and_then(Process::exit_status) {
             self.ended = Some(status);
@@ -91,7 +88,7 @@ impl NodeProcess {
         self.ended
     }
 
-    /// Whether the process runs and is not paused.
+    /// Returns whether the process is alive and not paused.
     pub(super) fn runs(&mut self) -> bool {
         self.lives() && !self.paused
     }

@@ -2,69 +2,58 @@
 
 use serde::Deserialize;
 
-/// The whole response.
 #[derive(Debug, Clone, Deserialize)]
 pub struct StatusResponse {
-    /// Null until the cluster is formed.
+    /// `None` until the cluster is formed.
     pub cluster_id: Option<String>,
     /// The position that the node has reached.
     pub position: Option<String>,
-    /// The node that answered.
+    /// The responding node.
     pub node_id: u64,
     /// The leader, as far as the node knows.
     pub leader: Option<Leader>,
-    /// Raft's term.
     pub term: u64,
-    /// All members, learners too.
+    /// All members, including learners.
     pub members: Vec<ReportedMember>,
-    /// Why the node belongs to no cluster yet.
+    /// The reason that the node has not joined a cluster yet.
     pub waiting_for: Option<String>,
-    /// About the node that answered.
     pub node: NodeReport,
 }
 
-/// The leader.
 #[derive(Debug, Clone, Deserialize)]
 pub struct Leader {
-    /// The id of the leader.
     pub node_id: u64,
 }
 
-/// A member as the answering node sees it.
+/// A cluster member, as seen by the responding node.
 #[derive(Debug, Clone, Deserialize)]
 pub struct ReportedMember {
-    /// The id of the member.
     pub node_id: u64,
     /// `leader`, `follower` or `learner`.
     pub role: String,
-    /// Whether it votes.
     pub voter: bool,
-    /// The identity of its data directory.
+    /// Identifies the member's data directory.
     pub store_uuid: Option<String>,
-    /// The ids of its cluster secrets, as it last announced them.
+    /// The cluster secret IDs that the member last announced.
     pub secret_ids: Option<Vec<String>>,
-    /// The last log index that the member has. Only the leader knows it.
+    /// The highest log index replicated to the member. Only the leader reports this.
     pub matched_index: Option<u64>,
 }
 
-/// What a node says about itself.
+/// The responding node's own status.
 #[derive(Debug, Clone, Deserialize)]
 pub struct NodeReport {
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
-    /// The last index of its log.
     pub last_log_index: Option<u64>,
-    /// The last index that it knows to be committed.
     pub committed_index: Option<u64>,
-    /// The last index that it has applied.
     pub applied_index: Option<u64>,
-    /// The last index that its newest snapshot covers.
+    /// The last log index included in the latest snapshot.
     pub snapshot_index: Option<u64>,
-    /// Whether it can prove that it is fresh.
+    /// Whether the node's state is known to be within the staleness bound.
     pub fresh: bool,
-    /// The greatest possible age of its knowledge.
+    /// An upper bound on how stale the node's state is.
     pub staleness_ms: Option<u64>,
-    /// The digest of its state.
     pub digest: StateDigest,
 }
 

@@ -19,7 +19,7 @@ pub(super) fn relaxed() -> String {
     )
 }
 
-/// The relaxed timers as environment variables, for nodes without a configuration file.
+/// Returns the relaxed timers as environment variables, for nodes without a configuration file.
 pub(crate) fn relaxed_environment() -> Vec<(String, String)> {
     let mut variables = Vec::new();
     for (name, table) in merge([relaxed()].iter()).iter() {

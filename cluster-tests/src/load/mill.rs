@@ -11,19 +11,18 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The header with the position, and the status of a successful start.
 const POSITION: &str = "curfew-position";
 const CREATED: u16 = 201;
-/// How long a worker waits after a 503 or 504, or when no response came.
+/// How long a worker waits after a 503, a 504, or a connection error.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Runs `scenario` while `workers` users start sessions on all nodes, until `wanted` revocations are
-/// acknowledged. `scenario` can read the number of revocations so far. Returns the result of `scenario`
-/// and the log indexes of the revocations. The feed may have more of them, because a start without
-/// an acknowledgement may have been done.
+/// Runs `scenario` while `workers` users start sessions on all nodes until `target` revocations are
+/// acknowledged. `scenario` receives the running count. Returns its result and the revocations' log
+/// indexes. The feed may contain more revocations, because unacknowledged requests may also have
+/// been applied.
 ///
-/// The policy must allow each user one session, and evict the oldest. The history does not record
-/// these starts.
+/// The policy must limit each user to one session and evict the oldest. These requests are not
+/// recorded in the history.
 pub fn with_revocations<T>(
     cluster: &TestCluster,
     workers: u64,
@@ -64,14 +63,14 @@ struct Worker {
     requests: Vec<(SocketAddr, Vec<u8>)>,
     at: usize,
     wire: Option<Wire>,
-    /// Whether a start of this user was acknowledged, so that the next start ends a session.
+    /// Whether the user already has a session for the next one to evict.
     has_one: bool,
     revoked: Vec<u64>,
 }
 
 impl Worker {
     fn new(number: u64, nodes: &[SocketAddr], key: &str) -> Self {
-        // The longest allowed user id, so that the messages of the feed are large.
+        // Use the longest allowed user ID to make feed events large.
         let body = format!("{{\"user_id\":\"{:x<255}\"}}", format!("user-{number}-"));
         let requests = nodes
             .iter()

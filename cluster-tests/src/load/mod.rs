@@ -10,10 +10,10 @@ use crate::rng::Rng;
 use crate::stored::{StoredClient, is_stored};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Runs `scenario` while `clients` clients use all `nodes`. Returns the result of `scenario`. Each client
-/// starts, authenticates and revokes its own sessions, and a third of its reads are strict. If the
-/// cluster has the `redis` listener, the client also stores sessions there, and uses them through both
-/// protocols. The cluster's history has the results.
+/// Runs `scenario` under background load and returns its result. Each client starts, authenticates,
+/// and revokes its own sessions on random `nodes`, and a third of its reads are strict. If the
+/// `redis` listener is enabled, clients also use stored sessions over both protocols. All
+/// operations are recorded in the history.
 pub fn with_clients<T>(
     cluster: &TestCluster,
     seed: &Rng,
@@ -25,8 +25,8 @@ pub fn with_clients<T>(
     beside(clients, work, scenario)
 }
 
-/// Runs `scenario` while `threads` threads run `work`. Returns the result of `scenario`. Each thread gets
-/// its number, and a flag that is set when `scenario` is over.
+/// Runs `scenario` while background threads run `work`, and returns its result. Each thread
+/// receives its index and a flag that is set when `scenario` finishes.
 pub fn beside<T>(
     threads: u64,
     work: impl Fn(u64, &AtomicBool) + Sync,
@@ -45,8 +45,8 @@ pub fn beside<T>(
     })
 }
 
-/// Sets a flag when it is dropped, also by a panic. A scope passes a panic on only after all its
-/// threads have ended, so they must learn that their work is over.
+/// Sets a stop flag on drop, including during a panic. A thread scope joins its threads before
+/// propagating a panic, so it would otherwise hang.
 pub struct SetOnDrop<'a>(pub &'a AtomicBool);
 
 impl Drop for SetOnDrop<'_> {
@@ -84,14 +84,15 @@ fn go_on(cluster: &TestCluster, number: u64, mut rng: Rng, nodes: &[u64], over: 
         }
         // An unpaced client would use all the CPU time that the nodes and other tests need.
         crate::clock::park(std::time::Duration::from_millis(5));
-        // Keep only the newest sessions: reads of long-ended ones show little.
+        // Keep only recent sessions, because reading long-revoked ones is unlikely to reveal bugs.
         if mine.len() > 8 {
             mine.remove(0);
         }
     }
 }
 
-/// Returns `false` after a read that the node could not answer.
+/// Revokes or authenticates a session at random. Returns `false` if the node could not serve a
+/// read.
 fn use_by_http(
     client: &RecordingClient,
     rng: &mut Rng,
@@ -113,7 +114,8 @@ fn use_by_http(
     )
 }
 
-/// The same for the value of a stored session.
+/// Reads, writes, or deletes a stored session at random. Returns `false` if the node could not
+/// serve a `GET`.
 fn use_stored(
     client: &mut StoredClient<'_>,
     rng: &mut Rng,

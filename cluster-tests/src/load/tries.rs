@@ -1,9 +1,8 @@
-//! Readers present credentials repeatedly while a test does something else. They record each
-//! attempt with the time at which it began.
+//! Background readers that authenticate repeatedly during a test and record each attempt in the
+//! history.
 //!
-//! The checker judges these attempts with the rest of the history. A test should also check with
-//! [`answered_since`] how often each reader got a response, so that it cannot pass without any
-//! attempts.
+//! The checker validates these attempts with the rest of the history. Use [`count_responses_since`]
+//! to make sure that a test does not pass vacuously.
 
 use crate::client::{ReadLevel, RecordingClient, StartedSession};
 use crate::clock::{now_us, park};
@@ -16,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// In a history, a number above this one is a verifier, and a number below it is a node.
+/// In a history, IDs above this value identify verifiers, and IDs below it identify nodes.
 pub const NOT_A_NODE: u64 = 100;
 
 /// Presents credentials to one node or verifier.
@@ -27,8 +26,8 @@ pub struct CredentialReader<'a> {
 }
 
 impl<'a> CredentialReader<'a> {
-    /// Creates a reader with its name in the history. It waits for `pace` between two attempts.
-    /// `try_it` makes one attempt and records the result.
+    /// Creates a reader that pauses for `interval` between calls to `attempt`, which must record
+    /// its result under `name`.
     pub fn new(
         name: &str,
         pace: Duration,
@@ -61,7 +60,6 @@ impl<'a> CredentialReader<'a> {
         both.collect()
     }
 
-    /// The name of the reader in the history.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -92,13 +90,11 @@ fn reader(
 pub struct SharedSessions(Mutex<Vec<StartedSession>>);
 
 impl SharedSessions {
-    /// Begins with these sessions.
     #[must_use]
     pub fn these(sessions: &[StartedSession]) -> Self {
         Self(Mutex::new(sessions.to_vec()))
     }
 
-    /// Adds a session.
     pub fn add(&self, session: &StartedSession) {
         self.0
             .lock()
@@ -106,7 +102,6 @@ impl SharedSessions {
             .push(session.clone());
     }
 
-    /// Removes a session.
     pub fn take_away(&self, session: &StartedSession) {
         self.0
             .lock()
@@ -122,8 +117,8 @@ impl SharedSessions {
     }
 }
 
-/// Runs `scenario` while every reader presents the credentials of every wanted session repeatedly.
-/// Returns the result of `scenario`.
+/// Runs `scenario` while every reader repeatedly authenticates all `sessions`, and returns its
+/// result.
 pub fn with_readers<T>(
     readers: Vec<CredentialReader<'_>>,
     wanted: &SharedSessions,
@@ -136,7 +131,7 @@ pub fn with_readers<T>(
     beside(readers.len() as u64, read, scenario)
 }
 
-/// Waits until each of these readers has finished an attempt that began `time` from now, or later.
+/// Waits until each reader completes an attempt that started at least `duration` from now.
 #[track_caller]
 pub fn wait_asked_for(cluster: &TestCluster, readers: &[impl AsRef<str>], time: Duration) {
     let until_us = now_us() + time.as_micros() as u64;
@@ -166,8 +161,8 @@ fn go_on(reader: &CredentialReader<'_>, wanted: &SharedSessions, over: &AtomicBo
     }
 }
 
-/// For each client, the number of its reads of these sessions that began after `since` and got a
-/// response. A client without such a read is missing. `since` is in microseconds.
+/// Counts, per client, the reads of `sessions` that started after `since_us` and received a
+/// response. Clients with no such reads are omitted.
 #[must_use]
 pub fn answered_since(
     lines: &[HistoryLine],

@@ -1,20 +1,17 @@
-//! Sends prepared requests over a connection that stays open, so that the client adds as little as
-//! possible to the measured time.
+//! Sends pre-encoded requests over a keep-alive connection to minimize client overhead in
+//! measurements.
 
 use std::io::{BufRead as _, BufReader, Error, ErrorKind, Read as _, Result, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use test_support::DEADLINE;
 
-/// The largest accepted response, bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// The bytes of a POST request with a JSON body, for a connection that stays open.
 #[must_use]
 pub fn post(to: SocketAddr, path: &str, key: Option<&str>, body: &str) -> Vec<u8> {
     request("POST", to, path, key, body)
 }
 
-/// The bytes of an HTTP request.
 pub fn request(method: &str, to: SocketAddr, path: &str, key: Option<&str>, body: &str) -> Vec<u8> {
     let key = key.map_or_else(String::new, |it| format!("Authorization: Bearer {it}\r\n"));
     let head = format!(
@@ -24,36 +21,29 @@ pub fn request(method: &str, to: SocketAddr, path: &str, key: Option<&str>, body
     (head + body).into_bytes()
 }
 
-/// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WireReply {
-    /// The HTTP status.
     pub status: u16,
     /// The status line and the headers as received, without the empty line.
     pub head: String,
-    /// The body.
     pub body: String,
 }
 
 impl WireReply {
-    /// The whole response as received.
+    /// Returns the full response as it was received.
     #[must_use]
     pub fn on_the_wire(&self) -> String {
         format!("{}\r\n\r\n{}", self.head, self.body)
     }
 }
 
-/// A connection that stays open.
+/// A keep-alive HTTP connection.
 #[derive(Debug)]
 pub struct Wire {
     socket: BufReader<TcpStream>,
 }
 
 impl Wire {
-    /// Connects.
-    ///
-    /// # Errors
-    /// When the connection cannot be opened.
     pub fn open(to: SocketAddr) -> Result<Self> {
         let socket = TcpStream::connect_timeout(&to, DEADLINE)?;
         socket.set_nodelay(true)?;
@@ -67,7 +57,7 @@ impl Wire {
     /// Sends a request and reads its response.
     ///
     /// # Errors
-    /// When the connection breaks, or the response has no `Content-Length`.
+    /// If the connection breaks or the response has no `Content-Length`.
     pub fn ask(&mut self, request: &[u8]) -> Result<WireReply> {
         self.socket.get_mut().write_all(request)?;
         let mut head = String::new();
@@ -94,7 +84,7 @@ impl Wire {
     }
 }
 
-/// The status, and the length of the body.
+/// Parses the status code and content length.
 fn read_head(head: &str) -> Option<(u16, usize)> {
     let status = head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?;
     if status == 204 {

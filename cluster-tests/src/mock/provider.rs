@@ -17,7 +17,6 @@ const ACCOUNT_DISABLED: &str =
 const STREAM_UPDATED: &str = "https://schemas.openid.net/secevent/ssf/event-type/stream-updated";
 const TOKEN_LIFE_SECONDS: i64 = 600;
 
-/// A key that signs tokens.
 #[derive(Debug)]
 pub struct ProviderKey {
     kid: String,
@@ -25,7 +24,7 @@ pub struct ProviderKey {
 }
 
 impl ProviderKey {
-    /// A new key that no provider publishes.
+    /// Generates a key without publishing it.
     #[must_use]
     pub fn generate(kid: &str) -> Self {
         Self {
@@ -34,7 +33,7 @@ impl ProviderKey {
         }
     }
 
-    /// A JWT with this `typ` in its header.
+    /// Signs a JWT with the given `typ` header.
     #[must_use]
     pub fn sign(&self, typ: &str, claims: &Value) -> String {
         let header = json!({"alg": "EdDSA", "kid": self.kid, "typ": typ});
@@ -51,7 +50,6 @@ impl ProviderKey {
     }
 }
 
-/// A provider with any number of clients.
 #[derive(Debug)]
 pub struct MockProvider {
     server: Server,
@@ -61,7 +59,7 @@ pub struct MockProvider {
 }
 
 impl MockProvider {
-    /// The id of the first key.
+    /// The ID of the initial signing key.
     pub const KID: &str = "first";
 
     /// Starts a provider on a free port.
@@ -101,37 +99,38 @@ impl MockProvider {
         }
     }
 
-    /// Publishes another key in place of the first. With `None`, the provider responds with 503.
+    /// Replaces the published key. `None` makes the provider respond with 503.
     pub fn publish(&self, key: Option<&ProviderKey>) {
         *self.published.lock().expect("no test panics with it") = key.map(ProviderKey::key_set);
     }
 
-    /// The claim `iss` of its tokens.
+    /// Returns the provider's `iss` claim.
     #[must_use]
     pub fn issuer(&self) -> String {
         self.server.url()
     }
 
-    /// The first key, which signs the tokens that the methods below make.
+    /// Returns the initial key, which signs all tokens that this provider issues.
     #[must_use]
     pub fn key(&self) -> &ProviderKey {
         &self.key
     }
 
-    /// How often nodes have fetched the keys for logout tokens.
+    /// Returns how many times nodes have fetched the JWKS for logout tokens.
     #[must_use]
     pub fn key_fetches(&self) -> u64 {
         self.key_fetches.load(Ordering::SeqCst)
     }
 
-    /// The ID token of a login that happens now.
+    /// Issues an ID token for a login at the current time.
     #[must_use]
     pub fn id_token(&self, client: &str, sub: &str, sid: &str) -> String {
         let claims = self.claims(client, json!({"sub": sub, "sid": sid}));
         self.key.sign("JWT", &claims)
     }
 
-    /// The claims of a logout that happens now. Without `sid`, it is that of all logins of `sub`.
+    /// Builds the claims of a logout token. Without `sid`, the logout applies to all sessions of
+    /// `sub`.
     #[must_use]
     pub fn logout_claims(&self, client: &str, sub: &str, sid: Option<&str>) -> Value {
         let mut claims = self.claims(client, json!({"sub": sub, "events": {LOGOUT_EVENT: {}}}));
@@ -141,14 +140,13 @@ impl MockProvider {
         claims
     }
 
-    /// The signed [`Self::logout_claims`].
     #[must_use]
     pub fn logout_token(&self, client: &str, sub: &str, sid: Option<&str>) -> String {
         let claims = self.logout_claims(client, sub, sid);
         self.key.sign("logout+jwt", &claims)
     }
 
-    /// The signal that the account of `sub` is disabled now.
+    /// Issues an `account-disabled` security event token for `sub`.
     #[must_use]
     pub fn account_disabled(&self, audience: &str, sub: &str) -> String {
         let subject = json!({"format": "iss_sub", "iss": self.issuer(), "sub": sub});
@@ -157,7 +155,7 @@ impl MockProvider {
             .sign("secevent+jwt", &self.claims(audience, claims))
     }
 
-    /// The signal that the stream has this status now.
+    /// Issues a `stream-updated` security event token with the given status.
     #[must_use]
     pub fn stream_updated(&self, audience: &str, status: &Value) -> String {
         let claims = json!({"events": {STREAM_UPDATED: {"status": status}}});
@@ -165,10 +163,7 @@ impl MockProvider {
             .sign("secevent+jwt", &self.claims(audience, claims))
     }
 
-    /// Posts a logout token to the `api` listener of a node, for the provider `name`.
-    ///
-    /// # Errors
-    /// When the node does not respond.
+    /// Posts a logout token from provider `name` to a node's `api` listener.
     pub fn push_logout(api: &str, name: &str, token: &str) -> Result<HttpAnswer, String> {
         post(
             &format!("http://{api}/v1/providers/{name}/logout"),
@@ -177,16 +172,12 @@ impl MockProvider {
         )
     }
 
-    /// Posts a signal in the same way.
-    ///
-    /// # Errors
-    /// When the node does not respond.
+    /// Posts a security event token from provider `name` to a node's `api` listener.
     pub fn push_signal(api: &str, name: &str, token: &str) -> Result<HttpAnswer, String> {
         let url = format!("http://{api}/v1/providers/{name}/events");
         post(&url, "application/secevent+jwt", token)
     }
 
-    /// Adds the claims that all tokens have.
     fn claims(&self, audience: &str, mut claims: Value) -> Value {
         static LAST_ID: AtomicU64 = AtomicU64::new(0);
         let now = unix_seconds();

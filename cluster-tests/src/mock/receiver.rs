@@ -7,26 +7,27 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// How far the libraries of Standard Webhooks let a timestamp differ from their clock.
+/// The clock skew that the Standard Webhooks libraries tolerate.
 const TOLERANCE_SECONDS: u64 = 300;
 
-/// One attempt of a node to deliver a message.
+/// A single webhook delivery attempt.
 #[derive(Debug, Clone)]
 pub struct WebhookMessage {
-    /// The header `webhook-id`.
+    /// The `webhook-id` header.
     pub id: String,
     /// The body, as it was signed.
     pub body: String,
-    /// Whether the receiver has responded with 2xx.
+    /// Whether the receiver responded with a 2xx status.
     pub is_accepted: bool,
-    /// The header `Authorization`, or the empty text.
+    /// The `Authorization` header, or an empty string.
     pub authorization: String,
     timestamp: String,
     signatures: String,
 }
 
 impl WebhookMessage {
-    /// Checks the message as Standard Webhooks demands. The secret begins with `whsec_`.
+    /// Verifies the signature and timestamp according to Standard Webhooks. `secret` must start
+    /// with `whsec_`.
     #[must_use]
     pub fn is_signed_with(&self, secret: &str) -> bool {
         let secret = secret.strip_prefix("whsec_").expect("the prefix");
@@ -46,7 +47,6 @@ struct Inbox {
     messages: Vec<WebhookMessage>,
 }
 
-/// The receiver of one webhook.
 #[derive(Debug)]
 pub struct MockReceiver {
     server: Server,
@@ -77,18 +77,17 @@ impl MockReceiver {
         Self { server, inbox }
     }
 
-    /// The URL for the webhook.
     #[must_use]
     pub fn url(&self) -> String {
         format!("{}/curfew", self.server.url())
     }
 
-    /// Sets the status of all further responses. `None` closes each connection without a response.
+    /// Sets the status of subsequent responses. `None` closes each connection without a response.
     pub fn respond_with(&self, status: Option<u16>) {
         lock(&self.inbox).status = status;
     }
 
-    /// All attempts so far, in the order of their arrival.
+    /// Returns all delivery attempts so far, in arrival order.
     #[must_use]
     pub fn messages(&self) -> Vec<WebhookMessage> {
         lock(&self.inbox).messages.clone()

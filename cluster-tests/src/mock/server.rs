@@ -9,7 +9,7 @@ use test_support::DEADLINE;
 
 pub(super) struct Request {
     pub(super) path: String,
-    /// The names are in lower case.
+    /// Headers, keyed by lowercase name.
     pub(super) headers: BTreeMap<String, String>,
     pub(super) body: String,
 }
@@ -17,7 +17,7 @@ pub(super) struct Request {
 /// A status and a JSON body. `None` closes the connection without a response.
 type Response = Option<(u16, String)>;
 
-/// Stops when it is dropped.
+/// A running server, which stops when dropped.
 #[derive(Debug)]
 pub(super) struct Server {
     address: SocketAddr,
@@ -25,7 +25,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// The handler also gets the URL of the server.
+    /// Starts a server that calls `handler` with its own base URL and each request.
     pub(super) fn start(handler: impl Fn(&str, Request) -> Response + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let server = Self {
@@ -51,7 +51,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::SeqCst);
-        // This wakes the thread, unless it has already ended.
+        // Wake the accept loop so that it sees the flag.
         let _ = TcpStream::connect(self.address);
     }
 }

@@ -1,9 +1,9 @@
 //! G1, G5: all nodes are killed at once and restarted, and no acknowledged write is lost.
 //!
-//! 1. Twice, clients start, authenticate and revoke on all three nodes. When enough writes are
-//!    acknowledged, all three nodes are killed.
-//! 2. All are restarted. Every session is read with `strict`, and the history is checked: it has
-//!    every acknowledged write, in its order.
+//! 1. Clients create, authenticate, and revoke sessions until all three nodes are killed. The nodes
+//!    restart, and this happens a second time.
+//! 2. Every session is read with `strict`, and the history must contain every acknowledged write in
+//!    order.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for};

@@ -1,11 +1,9 @@
 //! G2, G10: a session started on any node authenticates on any node.
 //!
 //! 1. Three nodes form a cluster.
-//! 2. Clients start sessions on all nodes at the same time. At once every node authenticates each, by token and by JWT,
-//!    with `local` and `strict`. Every node returns a presented JWT unchanged, whichever node
-//!    signed it, since a new one would be no better.
-//! 3. Every node publishes the same keys, and a read with the position of the start sees the
-//!    session.
+//! 2. Clients start sessions on all nodes concurrently. Every node immediately authenticates each
+//!    session by token and by JWT, and returns the JWT unchanged, whichever node signed it.
+//! 3. Every node publishes the same keys, and a read at the write's position sees the session.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome};
 use cluster_tests::cluster::TestCluster;

@@ -29,9 +29,8 @@ use serde_json::{Value, json};
 /// Settings under which a snapshot purges all log entries that it covers.
 const SHORT_LOG: &str = "[raft]\npurge_keep_entries = 0\n";
 
-/// Makes each of these nodes take a snapshot and purge its log up to there. A leader among them
-/// then has only the snapshot to send to a new node. Returns an index that every one of the
-/// snapshots covers.
+/// Snapshots and purges the log on `nodes`, so that a new member must catch up by snapshot. Returns
+/// an index that all of the snapshots cover.
 #[track_caller]
 #[expect(
     clippy::cast_precision_loss,

@@ -1,4 +1,4 @@
-//! Helpers that several tiers share and that do not belong in the harness.
+//! Helpers shared by several test tiers.
 
 pub(crate) mod proxied_verifier;
 
@@ -10,8 +10,7 @@ pub(crate) fn is_revoked_or_unavailable(outcome: &ReadOutcome) -> bool {
     outcome.is_no("session_revoked") || matches!(outcome, ReadOutcome::NotNow(_))
 }
 
-/// Sends several requests to a paused node, resumes it once its kernel has received them all, and
-/// sends more requests right afterwards.
+/// Queues reads on a paused node, resumes it, and immediately sends more. Returns all outcomes.
 pub(crate) fn ask_a_sleeper(
     cluster: &TestCluster,
     sleeper: u64,

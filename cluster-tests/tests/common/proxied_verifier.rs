@@ -1,4 +1,4 @@
-//! A service with the `curfew-verifier` library inside. It reaches each node through its own proxy.
+//! An in-process verifier that connects to each node through a dedicated proxy.
 
 use cluster_tests::client::{StartedSession, WriteOutcome};
 use cluster_tests::clock::now_us;
@@ -11,13 +11,11 @@ use curfew_verifier::{Builder, Refused, Status, Verifier};
 use serde_json::json;
 use std::time::Duration;
 
-/// How long the reader of a verifier pauses between two tries.
 pub(crate) const PACE: Duration = Duration::from_millis(2);
 
-/// The issuer of a cluster whose settings name none.
+/// The default issuer.
 const ISSUER: &str = "http://127.0.0.1:7400";
 
-/// A verifier, and the proxies between it and the nodes.
 pub(crate) struct ProxiedVerifier<'a> {
     cluster: &'a TestCluster,
     name: String,
@@ -33,7 +31,7 @@ impl<'a> ProxiedVerifier<'a> {
         Self::built(cluster, number, |it| it).wait_fresh()
     }
 
-    /// Starts a verifier with more settings, and does not wait until it is fresh.
+    /// Starts a customized verifier without waiting for it to become fresh.
     #[track_caller]
     pub(crate) fn built(
         cluster: &'a TestCluster,
@@ -88,7 +86,7 @@ impl<'a> ProxiedVerifier<'a> {
         &self.name
     }
 
-    /// Verifies the first JWT of a session and records the verdict in the history.
+    /// Verifies the session's initial JWT and records the outcome in the history.
     #[track_caller]
     pub(crate) fn try_it(&self, session: &StartedSession) -> Result<(), Refused> {
         let t0 = now_us();
@@ -114,17 +112,16 @@ impl<'a> ProxiedVerifier<'a> {
         verdict
     }
 
-    /// A reader that calls `try_it` again and again.
+    /// Returns a reader that calls `verify` in a loop.
     pub(crate) fn reader(&self) -> CredentialReader<'_> {
         CredentialReader::new(&self.name, PACE, |session| drop(self.try_it(session)))
     }
 
-    /// Changes the state of all proxies.
     pub(crate) fn set(&self, state: LinkState) {
         self.fronts.iter().for_each(|it| it.set(state));
     }
 
-    /// Changes what the proxies do with feed streams. Other connections stay as they are.
+    /// Sets the link state of feed streams only, leaving other connections unaffected.
     pub(crate) fn set_streams(&self, state: LinkState) {
         self.fronts.iter().for_each(|it| it.set_streams(state));
     }
@@ -141,7 +138,7 @@ fn key(cluster: &TestCluster, name: &str) -> String {
             other => Err(format!("{other:?}")),
         }
     });
-    // Wait until every node has the key. A node without it would refuse the verifier.
+    // Wait for the key to replicate, or a lagging node would reject the verifier.
     (1..=3).for_each(|node| cluster.applied(node, made.index().expect("a write has a position")));
     made.body["key"].as_str().expect("a key").to_owned()
 }

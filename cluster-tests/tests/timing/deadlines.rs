@@ -7,7 +7,7 @@ use cluster_tests::cluster::{ClusterPlan, PRODUCTION_STALENESS_MS, TestCluster};
 use cluster_tests::facts::{self, wait_for};
 use serde_json::json;
 
-/// How much longer than documented an unoptimized node may take.
+/// Extra time allowed because the nodes are unoptimized builds.
 const SLACK_MS: u64 = 1_000;
 
 #[test]
@@ -57,7 +57,7 @@ fn accepted_clock_step_applies_within_a_second() {
         let mut conditions = conditions.as_array().expect("a list").iter();
         conditions.any(|condition| condition["name"] == "clock" && condition["ok"] == false)
     };
-    // The command reads the machine's clock, so the step must end there.
+    // The command reads the real system clock, so start an hour behind and step forward to it.
     cluster.kill(1);
     cluster.wipe(1);
     cluster.step_wall_clock(1, -3_600_000);

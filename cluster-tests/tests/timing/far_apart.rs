@@ -7,8 +7,6 @@
 //! 3. Leadership stays stable, and the status shows the round-trip times. It also warns that leader
 //!    failover takes longer than `max_staleness` and suggests a sufficient value.
 //! 4. The leader's region is partitioned. The other nodes elect a leader and revoke a session.
-//!
-//! The second test places a learner in a distant region.
 
 use cluster_tests::client::ReadLevel;
 use cluster_tests::clock::now_us;
@@ -52,7 +50,7 @@ fn far_nodes_keep_their_leader() {
 
     let leader = cluster.all_fresh();
     let term = cluster.status(leader).expect("a status").term;
-    // So many entries that the next leader must search for the end of the other log.
+    // Append enough entries that the next leader has to probe for its follower's last log index.
     std::thread::scope(|scope| {
         for _ in 0..64 {
             scope.spawn(|| cluster.client("crowd").start_with_retry(leader, "bob"));
@@ -91,7 +89,8 @@ fn far_learner_serves_its_region() {
     let client = cluster.client("test");
     let demote = "/admin/v1/cluster/members/4/demote";
     client.admin(1, "POST", demote, None).done("the demotion");
-    // After a restart, it knows no distance, and its first connection takes longer than a request may wait.
+    // A restarted node has no round-trip estimate, and its first connection takes longer than the
+    // request timeout.
     cluster.kill(4);
     cluster.set_links_of(4, LinkState::Delay(175));
     cluster.start(4);
@@ -108,7 +107,7 @@ fn far_learner_serves_its_region() {
 
     parallel_pages_are_answered(&cluster);
 
-    // With four voters, the two that are left would be no majority.
+    // If node 4 were still a voter, the two remaining nodes would lack a quorum.
     let leader = cluster.wait_leader();
     cluster.cut_off(4);
     cluster.cut_off(1 + leader % 3);
@@ -117,7 +116,7 @@ fn far_learner_serves_its_region() {
     facts::check_final_state(&cluster);
 }
 
-/// An application sends the commands of many pages of one session over one connection to node 4.
+/// Pipelines many commands for one session to node 4, as concurrent page loads would.
 fn parallel_pages_are_answered(cluster: &TestCluster) {
     const KEY: &str = "sess:0123456789abcdef0123456789abcdef";
     const SAVES: usize = 12;

@@ -19,8 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// As many as fit into the time of this test. `node/state/tests/cluster/main.rs` does the same
-/// with 200,000.
+/// Limited to keep the test short. The state crate runs the same scenario with 200,000 sessions.
 const SESSIONS: usize = 6_000;
 const USERS: usize = 600;
 /// More clients make larger batches, which take less CPU time per session.
@@ -88,7 +87,7 @@ fn wide_revocation_makes_no_node_stale() {
                 .authenticate(node, &old[0], ReadLevel::Strict);
             assert!(seen.is_no("session_revoked"), "node {node}: {seen:?}");
         }
-        // Once all endings are written, there are as many tombstones as there were sessions.
+        // Maintenance eventually writes a tombstone for every revoked session.
         wait_until("maintenance has written every revocation", || {
             let tombstones = cluster.metric(leader, "curfew_sessions_tombstones");
             if tombstones >= SESSIONS as f64 {
@@ -160,7 +159,7 @@ fn text(body: &Value, pointer: &str) -> String {
         .to_owned()
 }
 
-/// Starts the sessions in parallel, on all nodes.
+/// Starts sessions concurrently on all nodes.
 fn start_many(cluster: &TestCluster, client: &RecordingClient) -> Vec<StartedSession> {
     let starters: Vec<Vec<StartedSession>> = thread::scope(|scope| {
         let starter = |at: usize| {
@@ -186,11 +185,10 @@ fn start_many(cluster: &TestCluster, client: &RecordingClient) -> Vec<StartedSes
     starters.into_iter().flatten().collect()
 }
 
-/// How often each node is asked. Readers without a pause would take the processor from the nodes
-/// and make them stale.
+/// Polling in a tight loop would starve the nodes of CPU and make them stale.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// Authenticates `kept` again and again. A stale node would not accept it.
+/// Authenticates `session` until `stop` is set. A stale node would fail to accept it.
 fn stays_fresh(client: &RecordingClient, node: u64, kept: &StartedSession, stop: &AtomicBool) {
     while !stop.load(Ordering::Relaxed) {
         let seen = client.authenticate(node, kept, ReadLevel::Local);

@@ -17,7 +17,7 @@ use cluster_tests::machines::{NetworkMachines, holds, said_by};
 use cluster_tests::machines::{said, voters};
 use std::time::Duration;
 
-/// The manual promises this.
+/// The documented time for all three nodes to become voters.
 const ALL_VOTE_MAX: Duration = Duration::from_secs(30);
 
 #[test]

@@ -3,13 +3,10 @@
 //!
 //! 1. Readers continuously query three nodes (by token and by JWT) and three verifiers. While
 //!    healthy, all of them confirm a revocation.
-//! 2. A follower is paused (SIGSTOP), one verifier's connections are held, and another's are
-//!    slowed. A session and a user are revoked everywhere concurrently through two nodes, followed
-//!    by everything issued before a cutoff. Each response arrives within the bound and lists the
-//!    leases that had to expire.
-//! 3. After each response, nothing accepts the session: not the healthy nodes and verifiers, the
-//!    partitioned verifier, or the paused node, which is resumed once its kernel has queued
-//!    requests sent after the response. A late burst of held data makes no difference.
+//! 2. A follower is paused, one verifier is partitioned, and another is slowed. Session, user, and
+//!    cutoff revocations are each confirmed within the bound.
+//! 3. No node or verifier accepts a revoked session afterward, even when the follower resumes and
+//!    the delayed data arrives.
 //! 4. Once healthy again, all of them accept the session that was not revoked.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
@@ -27,15 +24,13 @@ use serde_json::Value;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long a reader of a node pauses between two tries. Six such readers make a few hundred
-/// requests a second.
+/// At this interval, the six node readers send a few hundred requests per second.
 const NODE_PACE: Duration = Duration::from_millis(25);
-/// The delay in each direction of the slow verifier's connections.
+/// One-way delay on the slow verifier's connections.
 const SLOW_MS: u64 = 200;
 /// How long the readers keep querying after a response.
 const WATCHED: Duration = Duration::from_millis(1_200);
-/// After the last response, each reader must get at least this many answers about the revoked
-/// sessions.
+/// Minimum reads of revoked sessions that each reader must complete after the last confirmation.
 const TRIES_OF_A_NODE_MIN: usize = 10;
 const TRIES_OF_A_VERIFIER_MIN: usize = 100;
 
@@ -133,14 +128,13 @@ fn what_was_revoked_everywhere_is_accepted_nowhere() {
     facts::check_final_state(&cluster);
 }
 
-/// Measures how long a confirmation may take: the largest `max_staleness` in force, the drift of
-/// two clocks, one round trip, and the delays of this machine.
+/// The time allowed for a confirmation: `max_staleness` plus clock drift, one round trip, and
+/// scheduling latency.
 ///
-/// One round trip is the slowest of the writes without confirmation that run at the same time. They follow each other
-/// without a gap, so none misses a slow sync. It includes the commit, the forwarding and the work of a debug build. The
-/// delays of the machine are measured too. The response passes four more hand-overs between
-/// threads: the timer's, the coordinator's, its connection's and the client's. Each may wait as
-/// long as a thread of this test has waited at worst.
+/// The round trip is the slowest of the unconfirmed writes that run in the background, so it covers
+/// forwarding, commit, and debug build overhead. The writes run back to back to catch every slow
+/// fsync. The response also passes through four more threads (timer, coordinator, connection, and
+/// client), each of which is allowed the worst scheduling latency observed.
 struct InTime<'a> {
     lateness: Lateness,
     over: &'static AtomicBool,
@@ -150,8 +144,7 @@ struct InTime<'a> {
 }
 
 const HAND_OVERS: u32 = 4;
-/// What a debug build computes between the commit and the response, beyond the work of a revocation
-/// without confirmation.
+/// Extra CPU time that confirming a revocation takes in a debug build.
 const OWN_WORK: Duration = Duration::from_millis(50);
 
 impl<'a> InTime<'a> {
@@ -200,7 +193,6 @@ impl<'a> InTime<'a> {
     }
 }
 
-/// Checks that all three nodes and all three verifiers have acknowledged.
 #[track_caller]
 fn told_by_all(confirmed: &Value) {
     for whom in ["nodes", "verifiers"] {
@@ -213,7 +205,7 @@ fn told_by_all(confirmed: &Value) {
     }
 }
 
-/// Checks that the parts sum to the total, and that all nodes but the paused one have acknowledged.
+/// Asserts that the counts add up and that every node except the paused one acknowledged.
 #[track_caller]
 fn waited_out(confirmed: &Value, paused: u64) {
     for whom in ["nodes", "verifiers"] {
@@ -231,8 +223,7 @@ fn waited_out(confirmed: &Value, paused: u64) {
     );
 }
 
-/// Sends requests to the paused node, which begin after the confirmations, and then resumes it. It
-/// must not accept any.
+/// Queues reads on the paused node, resumes it, and asserts that it accepts none of them.
 #[track_caller]
 fn wakes_and_tells_the_truth(cluster: &TestCluster, paused: u64, victims: &[StartedSession]) {
     let client = cluster.client("asks a sleeper");
@@ -255,8 +246,7 @@ fn wakes_and_tells_the_truth(cluster: &TestCluster, paused: u64, victims: &[Star
     }
 }
 
-/// Waits until every reader has accepted each of these sessions, in a request that began after
-/// `since`.
+/// Waits until every reader has accepted each session in a request sent after `since`.
 #[track_caller]
 fn all_accept(cluster: &TestCluster, names: &[String], sessions: &[StartedSession], since: u64) {
     wait_until("everybody accepts what is good", || {

@@ -2,11 +2,10 @@
 //!
 //! 1. Three nodes run the earlier release. Changing a policy setting that only the current release
 //!    supports fails with an explanation.
-//! 2. Node 3 stops. The other two restart on the current release and have had no contact with node
-//!    3. They also reject the change, because node 3 could not read it on its return.
-//! 3. The nodes restart on the current release one at a time while clients create, authenticate,
-//!    and revoke sessions on all of them. One client knows every address and retries on the next
-//!    node when a request is not applied. None of its logins fail.
+//! 2. Node 3 stops, and the other two restart on the current release without knowing its version.
+//!    They also reject the change, because node 3 could not read it on its return.
+//! 3. The nodes are upgraded one at a time under load. A client that fails over between nodes sees
+//!    no failed logins.
 //! 4. Once all nodes are upgraded, the change succeeds. Node 4 joins manually and replaces node 3
 //!    while the clients keep running.
 //! 5. Node 4 restarts on the earlier release. The others reject it because it can no longer read
@@ -26,10 +25,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long the client that knows all addresses pauses between two starts. The test upgrades the
-/// nodes; it does not measure them.
+/// Keeps the load light, because this test doesn't measure throughput.
 const PAUSE: Duration = Duration::from_millis(20);
-/// The peer protocol of the earlier release.
 const EARLIER: u64 = 13;
 
 #[test]
@@ -145,8 +142,7 @@ fn nodes_are_upgraded_one_by_one() {
     facts::check_final_state(&cluster);
 }
 
-/// Starts one session after the other. Sends each start to one node after the other, until a node
-/// acknowledges it.
+/// Starts sessions until `stop` is set, trying each node in turn until one succeeds.
 fn start_somewhere(cluster: &TestCluster, starts: &AtomicU64, over: &AtomicBool) {
     let client = cluster
         .client("everywhere-known")

@@ -1,10 +1,10 @@
-//! The driver of `scripts/soak` works on a cluster of three nodes.
+//! Smoke test for the `scripts/soak` driver on a three-node cluster.
 //!
-//! 1. A small load runs for nine seconds, with two rotations and two kills.
+//! 1. A light load runs for nine seconds, with two key rotations and two crashes.
 //! 2. The leader is killed first, then a follower. One node is never killed.
-//! 3. The sampled sessions and revocations hold, and the digests are equal. Each read returns the
-//!    acknowledged data. The disk stays within its bounds.
-//! 4. The JSON has every figure of the node that was never killed.
+//! 3. Sampled sessions and revocations survive, state digests match, reads return acknowledged
+//!    data, and disk usage stays within bounds.
+//! 4. The JSON report includes every metric for the node that was never killed.
 
 use clap::Parser as _;
 use cluster_bench::soak::{self, SoakOptions};
@@ -27,7 +27,7 @@ fn soak_rotates_kills_samples_and_checks() {
 
     let report = soak::run(&cluster, &options);
     let counts = &report.counts;
-    // The bound of the memory is for a release build.
+    // The memory limit applies only to release builds.
     let is_memory = |problem: &String| problem.ends_with("memory, MB");
     assert!(counts.problems.iter().all(is_memory), "{report}");
     assert!(

@@ -21,14 +21,15 @@ const HEAD: &str = "head";
 const MARKER: &str = "replaced";
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
-/// Produces the bytes of a file.
+/// A callback that writes a file's contents.
 pub type WriteContent<'a> = dyn FnMut(&mut dyn Write) -> io::Result<()> + 'a;
 
-/// A directory tree or a bucket.
+/// A storage backend, such as a local directory or an object storage bucket.
 pub trait Storage: Send + Sync {
-    /// The name and size of each file in a directory. A missing directory is empty.
+    /// Lists the name and size of each file in a directory. A missing directory is treated as
+    /// empty.
     fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>>;
-    /// Opens a file. A missing file is [`io::ErrorKind::NotFound`].
+    /// Opens a file, or returns [`io::ErrorKind::NotFound`] if it does not exist.
     fn read(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
     /// Creates or replaces a file, atomically and durably.
     fn write(&self, path: &Path, content: &mut WriteContent<'_>) -> io::Result<()>;
@@ -36,16 +37,13 @@ pub trait Storage: Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
 }
 
-/// Why the archive cannot be written or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// A file or directory cannot be read or written.
     #[error("{} {}", .0.display(), .1)]
     File(PathBuf, BackupError),
-    /// The rows do not form the state that was archived.
+    /// The rebuilt state is invalid or does not match the archived digest.
     #[error("the state rebuilt from {} is invalid: {}", .0.display(), .1)]
     InvalidState(PathBuf, String),
-    /// Obsolete files cannot be deleted.
     #[error("old archive files cannot be deleted: {0}")]
     Prune(io::Error),
     /// The archive contains log entries that the running cluster lacks.
@@ -54,13 +52,13 @@ pub enum ArchiveError {
          Restore from the archive to keep its newer revocations, or use a new backup destination"
     )]
     AheadOfCluster,
-    /// The readable files do not reach the end of the archive.
+    /// Files needed to restore the latest state are missing or unusable.
     #[error("{0}")]
     Incomplete(String),
 }
 
-/// The contents of `head`. Its header has the archived index, and a time before which every
-/// acknowledged write is archived.
+/// The contents of the `head` file. The file's header records the last archived index, and the time
+/// up to which all acknowledged writes are archived.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Head {
     /// The node that writes segments, or `None` if it has shut down.
@@ -74,7 +72,7 @@ pub struct Head {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 enum Manifest {
-    /// Rows follow.
+    /// A base or segment. Its rows follow the manifest.
     Rows {
         #[serde(default)]
         algorithm: DigestAlgorithm,
@@ -89,9 +87,9 @@ enum Manifest {
 
 type Decrypted = BufReader<Content<Box<dyn Read + Send>>>;
 
-/// An opened base or segment.
+/// Iterates over the rows of a base or segment.
 pub(crate) struct RowReader {
-    /// Every write that was acknowledged before this time is at or below the file's index.
+    /// The state at the file's index includes every write acknowledged before this time.
     pub(crate) until: Timestamp,
     /// The algorithm and the hexadecimal digest of the state at the file's index.
     pub(crate) digest: (DigestAlgorithm, String),
@@ -123,7 +121,7 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// Without `secrets`, only names and headers can be read.
+    /// Creates a handle to the archive. Without `secrets`, only file names and headers can be read.
     #[must_use]
     pub fn new(
         storage: Arc<dyn Storage>,
@@ -142,7 +140,7 @@ impl Archive {
         }
     }
 
-    /// The bases and segments, ordered by the index that they reach.
+    /// Lists the bases and segments, ordered by their last log index.
     pub fn files(&self) -> Result<Vec<ArchiveFile>, ArchiveError> {
         let listed = self.list()?;
         let parsed = listed
@@ -153,8 +151,8 @@ impl Archive {
         Ok(files)
     }
 
-    /// The unauthenticated header of `head` or, if that is unreadable, of the latest readable file.
-    /// Returns `None` if the archive is empty.
+    /// Returns the unauthenticated header of `head` or, if that is unreadable, of the latest
+    /// readable file. Returns `None` if the archive is empty.
     pub fn latest_header(&self) -> Result<Option<BackupHeader>, ArchiveError> {
         let read = |name: &str| {
             let file = self.storage.read(&self.directory.join(name));
@@ -183,7 +181,8 @@ impl Archive {
         }
     }
 
-    /// The successor of this cluster, if the archive contains an authentic fence marker.
+    /// Returns the cluster that replaced this one, if the archive contains an authentic fence
+    /// marker.
     pub fn replaced_by(&self) -> Result<Option<ClusterId>, ArchiveError> {
         match optional(self.open(MARKER))? {
             None => Ok(None),
@@ -192,7 +191,6 @@ impl Archive {
         }
     }
 
-    /// The location of the fence marker.
     #[must_use]
     pub fn marker_path(&self) -> PathBuf {
         self.directory.join(MARKER)
@@ -208,8 +206,8 @@ impl Archive {
         self.write(MARKER, &header, &Manifest::Replaced { by }, io::empty())
     }
 
-    /// Deletes the archive, except for the fence marker. `head` goes last, so that a restore
-    /// notices an interrupted deletion.
+    /// Deletes the archive, except for the fence marker. `head` is deleted last, so that a restore
+    /// can detect an interrupted deletion.
     pub fn delete(&self) -> Result<(), ArchiveError> {
         let mut names: Vec<_> = self.list()?.into_iter().map(|(name, _)| name).collect();
         names.retain(|name| ArchiveFile::parse_with_unfinished(name).is_some());
@@ -227,7 +225,8 @@ impl Archive {
         removed.map_err(ArchiveError::Prune)
     }
 
-    /// The secret that new files are encrypted with. Writing fails if there is none.
+    /// Returns the key source for new files. If no secret is configured, returns a placeholder that
+    /// makes writes fail.
     pub(crate) fn protection(&self) -> Protection {
         Protection::ClusterSecret(self.secrets.as_ref().map_or([0; 8], |ring| ring.first_id()))
     }
@@ -330,7 +329,7 @@ impl Archive {
 }
 
 impl ArchiveError {
-    /// Whether the storage failed, as opposed to returning a file that cannot be used.
+    /// Returns true if the storage could not be read, as opposed to containing an invalid file.
     #[must_use]
     pub fn is_io(&self) -> bool {
         matches!(self, Self::File(_, BackupError::Io(_)))

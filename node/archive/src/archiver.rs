@@ -15,22 +15,22 @@ use curfew_model::domain::{LogIndex, NodeId, Timestamp};
 use curfew_state::{ChangeSet, ChangeTracker, View};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The minimum time between writes of `head`, which amounts to every second round.
+/// The minimum time between writes of `head`. In practice, it is written on every other call to
+/// `write_changes`.
 const HEAD_INTERVAL_MS: u64 = 3_000;
 /// A standby takes over if `head` hasn't changed for this long.
 const TAKEOVER_MS: u64 = 7_000;
-/// A new base is due when the later segments exceed both this size and a multiple of the base.
+/// A new base is due when the segments written since the last one exceed both this size and
+/// `SEGMENTS_PER_BASE_RATIO` times the base's size.
 const SEGMENTS_BYTES_MAX: u64 = 256 << 20;
 const SEGMENTS_PER_BASE_RATIO: u64 = 4;
 /// Each segment counts as at least this size, which limits the number of requests in a restore.
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
-/// Pruning gives up after this many files that cannot be deleted.
+/// Pruning stops after this many failed deletions.
 const PRUNE_ERRORS_MAX: usize = 8;
 
-/// The settings of an [`Archiver`].
 #[derive(Clone, Copy, Debug)]
 pub struct ArchiverSettings {
-    /// This node's ID.
     pub node: NodeId,
     /// The maximum time between bases.
     pub base_interval_ms: u64,
@@ -38,7 +38,7 @@ pub struct ArchiverSettings {
     pub check_interval_ms: u64,
 }
 
-/// What a node knows about the archive.
+/// The archive's status as seen by this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ArchiveStatus {
     /// Every write that was acknowledged before this time is archived.
@@ -47,14 +47,13 @@ pub struct ArchiveStatus {
     pub has_gap: bool,
     /// How many gaps this process has found, including those that it has repaired.
     pub gaps_found: u64,
-    /// Whether this node is the writer.
     pub is_writer: bool,
 }
 
 #[derive(Default)]
 struct Progress {
     status: ArchiveStatus,
-    /// The index that a restore would reach, if the archive has a base.
+    /// The last index that can be restored, or `None` if the archive has no base.
     archived: Option<LogIndex>,
     /// The time at which the latest successful read barrier began.
     barrier_at: Option<Timestamp>,
@@ -63,9 +62,9 @@ struct Progress {
     head_changed_ms: Option<u64>,
     head_written_ms: Option<u64>,
     is_ahead_of_cluster: bool,
-    /// The latest base that this process has verified, and when. If this is `None`, the writer
-    /// creates a base. A process therefore never relies for long on files that might use an old
-    /// secret or come from a rolled-back disk.
+    /// The latest base that this process has verified, and the time of verification. If this is
+    /// `None`, the writer creates a new base, so that it does not keep relying on files that might
+    /// use an old secret or come from a rolled-back disk.
     base: Option<(ArchiveFile, u64)>,
     checked_ms: Option<u64>,
 }
@@ -82,15 +81,15 @@ impl Progress {
         self.status.has_gap = has_gap;
     }
 
-    /// The time that a file which extends the archive may claim, or `None` if this node must not
-    /// write. A partitioned node still archives what it has applied, but claims no later time.
+    /// Returns the `until` timestamp for the next file, or `None` if this node must not write. A
+    /// partitioned node still archives what it has applied, but does not advance the timestamp.
     fn claim(&self) -> Option<Timestamp> {
         let claim = self.barrier_at.or(self.archived.and(self.status.until));
         claim.filter(|_| !self.is_ahead_of_cluster)
     }
 }
 
-/// One node's part in writing an archive. `now_ms` is always a monotonic time.
+/// Writes this node's changes to the archive. All `now_ms` arguments are monotonic times.
 pub struct Archiver {
     archive: Archive,
     settings: ArchiverSettings,
@@ -102,7 +101,7 @@ pub struct Archiver {
 }
 
 impl Archiver {
-    /// `tracker` must track the state in `view`.
+    /// Creates an archiver. `tracker` must track the state in `view`.
     #[must_use]
     pub fn new(
         archive: Archive,
@@ -121,19 +120,18 @@ impl Archiver {
         }
     }
 
-    /// The current status.
     pub fn status(&self) -> ArchiveStatus {
         self.progress().status
     }
 
-    /// Learns how far the archive reaches, and whether this node is the writer.
+    /// Reads `head` to update the archived index and determine whether this node is the writer.
     pub fn read_head(&self, now_ms: u64) -> Result<(), ArchiveError> {
         let head = match self.archive.head() {
             Err(error) if error.is_io() => return Err(error),
             head => head,
         };
         let mut progress = self.progress();
-        // An unusable `head` is treated like that of a writer that has stopped.
+        // Treat an invalid `head` as a stalled writer, and take over after the timeout.
         let mut is_available = false;
         if let Ok(head) = head {
             let writer = head.as_ref().and_then(|(_, head)| head.writer);
@@ -200,14 +198,15 @@ impl Archiver {
         }
     }
 
-    /// Returns the index and time that the archive now reaches, if it has all of this node's
-    /// changes. A standby only discards the changes that are already archived.
+    /// Writes the pending changes as a segment. Returns the archive's new index and timestamp if it
+    /// now contains all of this node's changes. A standby only discards changes that are already
+    /// archived.
     fn write_segment(
         &self,
         is_writer: bool,
     ) -> Result<Option<(LogIndex, Timestamp)>, ArchiveError> {
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        // The claim must be read before the changes that it covers.
+        // Read the timestamp first, so that the changes taken next include every write before it.
         let claim = self.progress().claim().filter(|_| is_writer);
         pending.append(self.tracker.take());
         let mut progress = self.progress();
@@ -301,7 +300,7 @@ impl Archiver {
             return Ok(());
         }
         if let Some(base) = base {
-            // The previous base is kept in case the new one gets damaged.
+            // Keep the previous base in case the new one becomes corrupt.
             let bases = files.iter().filter(|file| file.is_base());
             let previous = bases
                 .map(|file| file.index)
@@ -381,7 +380,7 @@ fn has_elapsed(since_ms: Option<u64>, duration_ms: u64, now_ms: u64) -> bool {
     since_ms.is_none_or(|since_ms| now_ms.saturating_sub(since_ms) >= duration_ms)
 }
 
-/// Whether the segments after `base` would make a restore too slow.
+/// Returns true if the segments after `base` would make a restore too slow.
 fn is_outgrown(base: ArchiveFile, sizes: &[(ArchiveFile, u64)]) -> bool {
     let total = |select: &dyn Fn(&ArchiveFile) -> bool| -> u64 {
         let selected = sizes.iter().filter(|(file, _)| select(file));

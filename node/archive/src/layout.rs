@@ -1,4 +1,4 @@
-//! The names of bases and segments, and how they form a chain.
+//! File naming for bases and segments, and selection of the segments to restore.
 
 use curfew_model::domain::{LogIndex, NodeId};
 
@@ -21,7 +21,6 @@ impl ArchiveFile {
         self.after.is_none()
     }
 
-    /// The file name.
     #[must_use]
     pub fn name(&self) -> String {
         let Self { index, after, node } = self;
@@ -31,7 +30,7 @@ impl ArchiveFile {
         }
     }
 
-    /// Accepts only the names that [`Self::name`] produces.
+    /// Parses a file name. Only the exact format produced by [`Self::name`] is accepted.
     pub(crate) fn parse(name: &str) -> Option<Self> {
         let mut numbers = name.split_once('.')?.0.rsplit('-');
         let mut next = || numbers.next()?.parse().ok();
@@ -39,7 +38,8 @@ impl ArchiveFile {
         Some(Self { index, after, node }).filter(|file| file.name() == name)
     }
 
-    /// Also accepts `NAME.NODE.part`, which a node leaves behind if it is killed while writing.
+    /// Like [`Self::parse`], but also accepts the temporary `NAME.NODE.part` files that a node
+    /// leaves behind if it is killed while writing.
     pub(crate) fn parse_with_unfinished(name: &str) -> Option<Self> {
         match name.strip_suffix(".part") {
             Some(rest) => Self::parse(rest.rsplit_once('.')?.0),
@@ -48,8 +48,8 @@ impl ArchiveFile {
     }
 }
 
-/// Returns the segments that lead from the state at `from` as far as possible, in order, and the
-/// index that they reach.
+/// Returns the longest gap-free sequence of segments that continues from index `from`, and the last
+/// index that it covers.
 pub(crate) fn chain(files: &[ArchiveFile], from: LogIndex) -> (Vec<ArchiveFile>, LogIndex) {
     let mut segments = files.to_vec();
     segments.sort_by_key(|file| (file.after, std::cmp::Reverse(file.index)));

@@ -13,7 +13,8 @@
 //! Overlapping segments are therefore harmless, and correctness never depends on having a single
 //! writer.
 //!
-//! All functions block. This crate reads no clock and reaches storage only through [`Storage`].
+//! All functions are blocking. This crate never reads the clock, and performs all I/O through
+//! [`Storage`].
 
 #![forbid(unsafe_code)]
 

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 
-/// How many segments are downloaded at once, to hide a bucket's latency.
+/// Number of segments to download in parallel, to hide object storage latency.
 const CONCURRENT_READS: usize = 16;
-/// How many unusable files an error lists.
+/// Maximum number of unusable files to list in an error message.
 const PROBLEMS_SHOWN_MAX: usize = 3;
 
-/// What to do if the readable files don't reach the end of the archive.
+/// How to handle missing or unusable files that prevent a complete restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Gaps {
     /// Return an error.
@@ -29,11 +29,10 @@ pub enum Gaps {
 
 /// A state that was rebuilt from an archive.
 pub struct ArchivedState {
-    /// The state.
     pub state: State,
     /// The state contains every write that was acknowledged before this time.
     pub until: Timestamp,
-    /// The files that could not be used.
+    /// Warnings about gaps and unusable files.
     pub warnings: Vec<String>,
 }
 
@@ -59,7 +58,7 @@ impl Archive {
     /// `backups` lists the cluster's full backups with their indexes, which can also serve as bases.
     ///
     /// # Errors
-    /// A file is missing or unusable, and no other file contains its changes.
+    /// Fails if a file is missing or unusable and no other file contains its changes.
     pub fn load(
         &self,
         backups: &[(LogIndex, PathBuf)],
@@ -109,7 +108,7 @@ impl Archive {
             };
             match loaded {
                 Ok((state, until)) => {
-                    // An older `head` may predate a clock recovery, so its time doesn't count.
+                    // Ignore the timestamp of an older `head`, which may predate a clock recovery.
                     let head = head.filter(|(index, _)| *index == reached);
                     let until = head.map_or(until, |(_, at)| at.max(until));
                     warnings.extend(gap.map(|gap| format!("the archive {gap}")));
@@ -160,7 +159,7 @@ impl Archive {
         Ok(overlay)
     }
 
-    /// Loads the rows in key order, with those of the overlay taking precedence.
+    /// Merges the base rows with the overlay in key order. Overlay rows take precedence.
     fn merge(
         &self,
         start: Start<'_>,
@@ -193,7 +192,8 @@ impl Archive {
         changes.try_for_each(add)?;
         let state = loader.finish(index).map_err(invalid)?;
 
-        // Entries are stamped in log order, so every later write was acknowledged after this time.
+        // Entries are timestamped in log order, so every later write was acknowledged after this
+        // time.
         let mut until = state.last_at();
         if let Some((claimed, (algorithm, digest))) = overlay.last.or(first) {
             let actual = match algorithm {

@@ -12,7 +12,7 @@ const DELETED: u32 = u32::MAX;
 /// A key and its value, or `None` if the row was deleted.
 pub(crate) type ChangedRow = (Vec<u8>, Option<Vec<u8>>);
 
-/// Encodes rows as they are read, so that a base is never in memory as a whole.
+/// Encodes rows lazily, so that an entire base is never held in memory.
 pub(crate) struct RowEncoder<I> {
     rows: I,
     encoded: io::Cursor<Vec<u8>>,
@@ -60,7 +60,8 @@ pub(crate) fn read_row(from: &mut impl BufRead) -> io::Result<Option<ChangedRow>
     Ok(Some((key, value)))
 }
 
-/// Allocates as the bytes arrive, so that an invalid length cannot exhaust memory.
+/// Reads exactly `length` bytes. The buffer grows as data arrives, so that an invalid length cannot
+/// exhaust memory.
 fn read_bytes(from: &mut impl Read, length: u32) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(length.min(1 << 16) as usize);
     if from.take(length.into()).read_to_end(&mut bytes)? < length as usize {

@@ -16,13 +16,12 @@ use curfew_model::domain::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The version of the format.
 pub(crate) const VERSION: u32 = 1;
 
 /// The first line of the file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ExportHead {
-    /// The version of the format. The member also marks the file as an export.
+    /// The format version. This field's name also identifies the file as an export.
     pub(crate) curfew_revocations: u32,
     pub(crate) cluster: AsText<ClusterId>,
     /// The export contains everything after this position.
@@ -139,7 +138,7 @@ pub struct ExportedPolicy {
 }
 
 impl ExportedRevocation {
-    /// `None` if the scope ends no session. The export lists changed sessions by themselves.
+    /// Returns `None` for a session change, because the export lists changed sessions separately.
     #[must_use]
     pub fn from_scope(scope: &RevocationScope) -> Option<Self> {
         let ended = match scope.clone() {

@@ -9,24 +9,24 @@ use std::io::{self, BufRead, BufReader, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// An export to which parts are appended. Only its owner can read the file.
+/// A revocation export that is open for appending. The file is readable only by its owner.
 pub struct ExportFile {
     file: File,
     hash: AuditHash,
-    /// Everything up to this position is in the file.
+    /// The last log position that the file covers.
     pub position: Position,
-    /// The time of that position; `None` if the file has no part yet.
+    /// The timestamp for `position`, or `None` if nothing has been appended yet.
     pub until: Option<Timestamp>,
     api_keys: Option<Vec<ExistingApiKey>>,
     policy: Option<ExportedPolicy>,
 }
 
 impl ExportFile {
-    /// Opens an existing export, and checks all of it. `None` if there is no file, or an empty one.
-    /// An incomplete last line is removed.
+    /// Opens and verifies an existing export, truncating an incomplete last line. Returns `None` if
+    /// the file is missing or empty.
     ///
     /// # Errors
-    /// The file is not an export, is damaged, or is being written by another process.
+    /// Fails if the file is not an export, is corrupt, or is locked by another process.
     pub fn open(path: &Path) -> Result<Option<Self>, ExportError> {
         let file = match File::options().read(true).write(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -59,10 +59,7 @@ impl ExportFile {
         }))
     }
 
-    /// Creates an export that contains everything after a position.
-    ///
-    /// # Errors
-    /// The error of the file system.
+    /// Creates an export that starts after the given log position.
     pub fn create(path: &Path, after: Position) -> io::Result<Self> {
         let file = locked(
             File::options()
@@ -88,7 +85,7 @@ impl ExportFile {
         Ok(new)
     }
 
-    /// Whether a part contains anything but a later time.
+    /// Returns true if `part` does more than advance the position and timestamp.
     #[must_use]
     pub fn is_news(&self, part: &ExportPart) -> bool {
         !part.revocations.is_empty()
@@ -98,10 +95,7 @@ impl ExportFile {
             || Some(part.policy) != self.policy
     }
 
-    /// Appends a part, and syncs the file.
-    ///
-    /// # Errors
-    /// The error of the file system.
+    /// Appends `part` and syncs the file.
     pub fn append(&mut self, mut part: ExportPart) -> io::Result<()> {
         let (position, until, policy) = (part.position.0, part.until.0, part.policy);
         let api_keys = part.api_keys.take();
@@ -134,20 +128,18 @@ fn locked(file: File) -> io::Result<File> {
     }
 }
 
-/// The longest line, bytes. A node sends no longer part.
+/// Maximum line length. Nodes never send a larger [`ExportPart`].
 pub(crate) const LINE_MAX_BYTES: u64 = 64 << 20;
 const HASH_MEMBER: &str = ",\"hash\":\"";
 
-/// Why an export cannot be used. Each text continues a sentence that begins with the name of the
-/// file.
+/// An error from reading an export. Messages are worded to follow the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// The file is not an export.
     #[error(
         "is not an export of revocations: name a file that `curfew revocations export` has written"
     )]
     Foreign,
-    /// A later release wrote the export.
+    /// The export was written by a newer release.
     #[error(
         "has the export format {0}, but this release reads format 1: use the release that wrote it, or a later one"
     )]
@@ -160,33 +152,28 @@ pub enum ExportError {
         "lacks revocations: line {0} does not continue where the line before it ends. Use another copy"
     )]
     Gap(u64),
-    /// The operating system returned an error.
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
 }
 
-/// The lines of an export. An incomplete last line is ignored, because the machine may have failed
-/// while the export was written.
+/// Reads an export line by line. An incomplete last line is ignored, because a crash may have
+/// interrupted the write.
 pub struct ExportLines<R> {
     from: R,
-    /// The number of the last line that was read.
     line: u64,
-    /// How many bytes the whole lines have so far.
+    /// Total size of the complete lines read so far.
     pub(crate) bytes: u64,
     pub(crate) hash: AuditHash,
     /// The export contains everything after this position.
     pub start: Position,
-    /// The export contains everything up to this position, as far as it was read.
+    /// The last log position covered by the lines read so far.
     pub position: Position,
-    /// The time of that position.
+    /// The timestamp for `position`.
     pub until: Option<Timestamp>,
 }
 
 impl<R: BufRead> ExportLines<R> {
-    /// Reads the first line.
-    ///
-    /// # Errors
-    /// The file is not an export, or this release cannot read it.
+    /// Creates a reader and parses the header line.
     pub fn begin(from: R) -> Result<Self, ExportError> {
         let start = Position {
             cluster: curfew_model::domain::ClusterId(0),
@@ -217,10 +204,10 @@ impl<R: BufRead> ExportLines<R> {
         Ok(lines)
     }
 
-    /// The next part; `None` after the last one.
+    /// Reads the next part, or returns `None` at the end of the export.
     ///
     /// # Errors
-    /// A line is missing or altered.
+    /// Fails if a line is missing or was altered.
     pub fn next_part(&mut self) -> Result<Option<ExportPart>, ExportError> {
         let Some((part, is_linked)) = self.object::<ExportPart>()? else {
             return Ok(None);
@@ -237,8 +224,8 @@ impl<R: BufRead> ExportLines<R> {
         Ok(Some(part))
     }
 
-    /// Reads a line, and says whether its hash is right. `None` at the end, also if the last line
-    /// is incomplete.
+    /// Parses the next line and returns its value and whether its hash is valid. Returns `None` at
+    /// the end of the input or at an incomplete last line.
     fn object<T: DeserializeOwned>(&mut self) -> Result<Option<(T, bool)>, ExportError> {
         let mut bytes = Vec::new();
         io::Read::take(&mut self.from, LINE_MAX_BYTES).read_until(b'\n', &mut bytes)?;
@@ -261,7 +248,7 @@ fn hash_of_line(before: AuditHash, text: &str) -> AuditHash {
     AuditHash::from_text(&format!("{before}{text}"))
 }
 
-/// The line of an object, and its hash. `before` is the hash of the line before it.
+/// Serializes `object` as a line chained to `previous_hash`. Returns the line and its hash.
 pub(crate) fn line_of(before: AuditHash, object: &impl serde::Serialize) -> (String, AuditHash) {
     let json = serde_json::to_string(object).expect("strings and numbers always serialize");
     let text = json.strip_suffix('}').expect("it is an object");

@@ -30,7 +30,7 @@ fn part(after: u64, to: u64) -> ExportPart {
     }
 }
 
-/// The lines of an export from 10 to 40.
+/// Returns the lines of an export that covers log indexes 10 to 40.
 fn exported() -> Vec<String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("export");

@@ -11,52 +11,47 @@ use std::io::Read;
 
 const MAGIC: &[u8; 8] = b"CURFBKUP";
 const VERSION: u16 = 1;
-/// The magic, the version and the length of the object.
+/// Combined size of the magic number, version, and JSON length.
 const PREFIX_BYTES: usize = 14;
-/// The longest object, bytes.
 const OBJECT_BYTES_MAX: usize = 4 << 10;
-/// The most rounds of PBKDF2 that a reader accepts. A changed header must not keep a machine busy
-/// for hours.
+/// Limits the PBKDF2 rounds, so that a tampered header cannot make key derivation take hours.
 const ROUNDS_MAX: u32 = 10_000_000;
 
-/// The facts about a backup that can be read without its key.
+/// Backup metadata that can be read without the key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupHeader {
-    /// The cluster whose state it holds.
     pub cluster: ClusterId,
-    /// The index of the last log entry that it contains.
+    /// The index of the last log entry included in the backup.
     pub index: LogIndex,
     /// The file covers the log entries after this index, up to `index`. `None` in a full backup.
     pub after: Option<LogIndex>,
-    /// The cluster time at which a full backup was created. In other files, every write that was
-    /// acknowledged before this time is at or below `index`.
+    /// For a full backup, the cluster time at which it was created. Other files cover every write
+    /// acknowledged before this time.
     pub at: Timestamp,
-    /// Only in a scheduled backup: names the CA, the cluster secret and the format level of its time. It
-    /// is only compared.
+    /// An opaque string that identifies the CA, cluster secret, and format level in use at backup
+    /// time. Only scheduled backups set it.
     pub made_with: Option<String>,
-    /// The release that made it.
+    /// The Curfew release that created the backup.
     pub release: String,
-    /// The length of the snapshot in it, bytes.
+    /// The uncompressed size of the snapshot.
     pub content_bytes: u64,
-    /// What the key of the backup is derived from.
     pub protection: Protection,
     /// Random bytes that give each backup a unique key.
     pub salt: [u8; 32],
 }
 
-/// What the key of a backup is derived from.
+/// The secret from which a backup's encryption key is derived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protection {
-    /// The cluster secret with this id.
+    /// The cluster secret with this ID.
     ClusterSecret([u8; 8]),
-    /// A passphrase.
     Passphrase {
-        /// How many rounds PBKDF2 takes.
+        /// The number of PBKDF2 rounds.
         rounds: u32,
     },
 }
 
-/// The JSON object. Exactly one of `secret_id` and `passphrase_rounds` is there.
+/// The serialized form of the header. Exactly one of `secret_id` and `passphrase_rounds` is set.
 #[derive(Serialize, Deserialize)]
 struct Object {
     cluster: String,
@@ -76,7 +71,6 @@ struct Object {
 }
 
 impl BackupHeader {
-    /// The position of the last log entry that the backup contains.
     #[must_use]
     pub fn position(&self) -> Position {
         Position {
@@ -85,10 +79,10 @@ impl BackupHeader {
         }
     }
 
-    /// The bytes before the first chunk.
+    /// Encodes the header, including the magic number, version, and length prefix.
     ///
     /// # Panics
-    /// When the name of the release has more than a thousand characters.
+    /// Panics if the JSON header exceeds 4 KiB.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (secret_id, passphrase_rounds) = match self.protection {
@@ -123,14 +117,11 @@ impl BackupHeader {
     }
 
     /// Reads the header from the start of a backup without verifying the rest.
-    ///
-    /// # Errors
-    /// The input is not a backup, or its header cannot be read.
     pub fn read_from(mut backup: impl Read) -> Result<Self, BackupError> {
         Self::read(&mut backup).map(|(header, _)| header)
     }
 
-    /// Reads the header from the start of a backup. Also returns its bytes.
+    /// Reads the header and returns it along with its raw bytes.
     pub(crate) fn read(from: &mut impl Read) -> Result<(Self, Vec<u8>), BackupError> {
         let mut bytes = Vec::with_capacity(PREFIX_BYTES);
         from.take(PREFIX_BYTES as u64).read_to_end(&mut bytes)?;
@@ -160,7 +151,7 @@ impl BackupHeader {
     }
 }
 
-/// The version, and the length of the object.
+/// Parses the format version and the JSON length.
 fn prefix(bytes: &[u8]) -> Option<(u16, u32)> {
     let (version, length) = bytes.strip_prefix(MAGIC)?.split_first_chunk()?;
     Some((
@@ -192,7 +183,7 @@ impl Object {
     }
 }
 
-/// Reads what [`hex`] has written.
+/// Parses a secret ID encoded by [`hex`].
 fn unhex(text: &str) -> Option<[u8; 8]> {
     let id = u64::from_str_radix(text, 16).ok()?.to_be_bytes();
     (hex(&id) == text).then_some(id)

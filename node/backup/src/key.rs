@@ -1,4 +1,4 @@
-//! The encryption key of a backup.
+//! Key derivation and chunk encryption for backups.
 
 use super::{BackupError, BackupHeader, Protection};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -6,35 +6,30 @@ use aws_lc_rs::pbkdf2;
 use curfew_crypto::secret::{SecretRing, hex};
 use std::num::NonZeroU32;
 
-/// The shortest passphrase for a new backup, characters.
 pub const PASSPHRASE_MIN_CHARS: usize = 12;
-/// How many rounds PBKDF2 takes for a new backup.
 const ROUNDS: u32 = 600_000;
 
 impl Protection {
-    /// Encryption under the first cluster secret of this node.
+    /// Selects this node's first cluster secret.
     #[must_use]
     pub fn by_secret(ring: &SecretRing) -> Self {
         Self::ClusterSecret(ring.first_id())
     }
 
-    /// Encryption under a passphrase.
+    /// Selects a passphrase, with the default number of PBKDF2 rounds.
     #[must_use]
     pub fn by_passphrase() -> Self {
         Self::Passphrase { rounds: ROUNDS }
     }
 }
 
-/// The key of one backup. No other backup has the same key, so the nonces may repeat from backup to
-/// backup.
+/// A backup's encryption key. Each backup has a unique key, so nonces can safely repeat across
+/// backups.
 pub struct BackupKey(LessSafeKey);
 
 impl BackupKey {
-    /// Derives the key from what the header asks for: a cluster secret or the passphrase. Takes
-    /// some tenths of a second for a passphrase.
-    ///
-    /// # Errors
-    /// [`BackupError::UnknownSecret`] or [`BackupError::NeedsPassphrase`].
+    /// Derives the key from the cluster secret or the passphrase, as the header specifies. A
+    /// passphrase takes a few hundred milliseconds.
     pub fn derive(
         header: &BackupHeader,
         ring: Option<&SecretRing>,
@@ -66,15 +61,15 @@ impl BackupKey {
         )))
     }
 
-    /// Encrypts a chunk in place, and appends the tag.
+    /// Encrypts a chunk in place and appends the authentication tag.
     pub(crate) fn seal(&self, place: ChunkPlace, head: &[u8], chunk: &mut Vec<u8>) {
         self.0
             .seal_in_place_append_tag(place.nonce(), Aad::from(head), chunk)
             .expect("a chunk is shorter than the limit of AES-GCM");
     }
 
-    /// Decrypts a chunk in place. Returns `None` if it was changed, or belongs to another place or
-    /// backup.
+    /// Decrypts a chunk in place. Returns `None` if it was modified or belongs to a different
+    /// position or backup.
     pub(crate) fn open<'a>(
         &self,
         place: ChunkPlace,
@@ -88,10 +83,9 @@ impl BackupKey {
     }
 }
 
-/// The place of a chunk in its backup.
+/// A chunk's position in the backup, which determines its nonce.
 #[derive(Clone, Copy)]
 pub(crate) struct ChunkPlace {
-    /// Counts from 0.
     pub(crate) number: u64,
     pub(crate) is_last: bool,
 }

@@ -1,18 +1,17 @@
-//! The format of a backup file: a snapshot of the state, compressed, encrypted and checksummed.
+//! The backup file format: a compressed, encrypted, and checksummed snapshot of the state.
 //!
 //! ```text
 //! "CURFBKUP"  version u16  header length u32  header (header.rs)
 //! per chunk:  length u32  encrypted bytes  tag (16)
 //! end:        0 u32  SHA-256 of all bytes before it (32)
 //! ```
-//! Numbers are big-endian. A chunk holds 1 MiB of the snapshot file
-//! (`store/src/snapshots/file.rs`); the last one may hold less. It is compressed with
-//! DEFLATE (RFC 1951), then encrypted with AES-256-GCM. The nonce is the number of the chunk and a
-//! byte that marks the last one (the STREAM construction). Everything before the first chunk is
-//! authenticated with every chunk. So no chunk can be changed, left out, moved, or put into another
-//! backup.
+//! Integers are big-endian. Each chunk holds 1 MiB of the snapshot file
+//! (`store/src/snapshots/file.rs`), except that the last may be shorter. Chunks are compressed with
+//! DEFLATE (RFC 1951) and then encrypted with AES-256-GCM. The nonce consists of the chunk's index
+//! and a last-chunk flag (the STREAM construction), and the header is used as associated data. This
+//! prevents chunks from being modified, omitted, reordered, or moved to another backup.
 //!
-//! The checksum at the end needs no key. With it, a copy of the file can be checked on any machine.
+//! The trailing checksum requires no key, so a copy can be verified on any machine.
 
 #![forbid(unsafe_code)]
 
@@ -41,10 +40,9 @@ pub use part::EndedStep;
 pub use read::{Backup, Content, copy};
 pub use write::{NewBackupFile, write};
 
-/// How many bytes of the snapshot a chunk holds.
+/// The uncompressed size of a chunk.
 const CHUNK_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
-/// The most bytes of an encrypted chunk. DEFLATE can make a chunk longer, but only by a few bytes
-/// per 64 KiB.
+/// Maximum size of an encrypted chunk. DEFLATE can expand its input by a few bytes per 64 KiB.
 const SEALED_BYTES_MAX: usize = CHUNK_BYTES + (16 << 10);
-/// The length of a SHA-256.
+/// The length of a SHA-256 hash.
 const HASH_BYTES: usize = 32;

@@ -1,5 +1,5 @@
-//! The content of a revocation log file: what ended between two log indexes. It uses the backup
-//! file format, with the index range in the header and one JSON object per line as its content.
+//! Revocation log files, which record the revocations between two log indexes. They use the backup
+//! file format, with the index range in the header and one JSON object per line as the content.
 //! Only version 0.2.0 wrote these files.
 
 use super::ExportPart;
@@ -7,13 +7,13 @@ use curfew_model::as_text::AsText;
 use curfew_model::domain::SessionId;
 use serde::{Deserialize, Serialize};
 
-/// What ended between two reads of the state. A part leaves out the steps in which nothing ended.
+/// The revocations between two reads of the state. Empty records are not written.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EndedStep {
-    /// What an export has too.
+    /// The data that a revocation export would also contain.
     pub export: ExportPart,
-    /// The sessions without a user that ended; `None` if the node does not know them all.
+    /// The anonymous sessions that ended, or `None` if the node did not have a complete list.
     pub without_user: Option<Vec<AsText<SessionId>>>,
-    /// The logouts at providers, as the state encodes them.
+    /// Logouts reported by identity providers, in the state's storage encoding.
     pub provider_logouts: Vec<Vec<u8>>,
 }

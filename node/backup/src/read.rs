@@ -13,21 +13,18 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _, Write};
 use std::path::Path;
 
-/// Begins to read the bytes of a backup.
+/// Opens a reader positioned at the start of the backup.
 type OpenBackup = Box<dyn FnMut() -> io::Result<Box<dyn Read + Send>>>;
 
-/// A backup that was checked to be complete and undamaged.
+/// A backup whose checksum has been verified.
 pub struct Backup {
     source: OpenBackup,
     header: BackupHeader,
 }
 
 impl Backup {
-    /// Reads a file to the end and checks that it is intact, which requires no key. `each` receives
+    /// Opens a backup file and verifies its checksum, which requires no key. `on_progress` receives
     /// the number of chunks read so far and the total.
-    ///
-    /// # Errors
-    /// The file is not a backup, is incomplete, or is damaged.
     pub fn open(path: &Path, each: impl FnMut(u64, u64)) -> Result<Self, BackupError> {
         let mut file = File::open(path).map_err(BackupError::Io)?;
         let begin = move || {
@@ -37,11 +34,8 @@ impl Backup {
         Self::from_source(begin, each)
     }
 
-    /// Like [`Backup::open`], for a backup that is not a local file. `begin` is called a second
-    /// time to read the content.
-    ///
-    /// # Errors
-    /// As [`Backup::open`].
+    /// Like [`Backup::open`], for a backup that is not a local file. `open_reader` is called a
+    /// second time to read the content.
     pub fn from_source(
         mut begin: impl FnMut() -> io::Result<Box<dyn Read + Send>> + 'static,
         each: impl FnMut(u64, u64),
@@ -53,16 +47,15 @@ impl Backup {
         })
     }
 
-    /// The header of the backup.
     #[must_use]
     pub fn header(&self) -> &BackupHeader {
         &self.header
     }
 
-    /// The snapshot in the backup.
+    /// Returns a reader for the decrypted snapshot.
     ///
     /// # Errors
-    /// When the key is wrong, or the file has changed since it was opened.
+    /// Fails if the key is wrong or the file has changed since it was opened.
     pub fn content(mut self, key: BackupKey) -> Result<Content<Box<dyn Read + Send>>, BackupError> {
         Content::begin(
             EncryptedChunks::begin((self.source)().map_err(BackupError::Io)?)?,
@@ -71,30 +64,30 @@ impl Backup {
     }
 }
 
-/// The snapshot in a backup, as it is read. It ends only if the whole backup is authentic; anything
-/// else is an error.
+/// Decrypts and decompresses a backup as it is read. It reports EOF only after the entire backup
+/// has been authenticated.
 pub struct Content<R> {
     chunks: EncryptedChunks<R>,
     key: BackupKey,
-    /// The next encrypted chunk. It is read ahead, because the last chunk must be decrypted with
-    /// the mark of the last one.
+    /// The next encrypted chunk. The reader stays one chunk ahead, because a chunk's nonce depends
+    /// on whether it is the last.
     next: Option<Vec<u8>>,
     number: u64,
     opened: io::Cursor<Vec<u8>>,
 }
 
 impl<R: Read> Content<R> {
-    /// Begins to read a backup that a cluster secret encrypts, without a first pass over it.
+    /// Opens a backup encrypted with a cluster secret, without verifying its checksum first.
     ///
     /// # Errors
-    /// Its beginning cannot be read or decrypted.
+    /// Fails if the header or the first chunk cannot be read or decrypted.
     pub fn decrypt(from: R, ring: Option<&SecretRing>) -> Result<Self, BackupError> {
         let chunks = EncryptedChunks::begin(from)?;
         let key = BackupKey::derive(&chunks.header, ring, None)?;
         Self::begin(chunks, key)
     }
 
-    /// The header, which the key has shown to be authentic.
+    /// Returns the authenticated header.
     pub fn header(&self) -> &BackupHeader {
         &self.chunks.header
     }
@@ -125,7 +118,6 @@ impl<R: Read> Content<R> {
         }
     }
 
-    /// Opens the next chunk, if there is one.
     fn open_next(&mut self) -> Result<(), BackupError> {
         let Some(mut chunk) = self.next.take() else {
             return Ok(());
@@ -159,17 +151,15 @@ impl<R: Read> Read for Content<R> {
     }
 }
 
-/// The chunks of a backup, still encrypted.
+/// Reads a backup's chunks without decrypting them.
 pub(crate) struct EncryptedChunks<R> {
     from: R,
     pub(crate) header: BackupHeader,
-    /// The bytes before the first chunk.
     pub(crate) head: Vec<u8>,
     hash: Context,
 }
 
 impl<R: Read> EncryptedChunks<R> {
-    /// Reads the header.
     pub(crate) fn begin(mut from: R) -> Result<Self, BackupError> {
         let (header, head) = BackupHeader::read(&mut from)?;
         let mut hash = Context::new(&SHA256);
@@ -182,7 +172,8 @@ impl<R: Read> EncryptedChunks<R> {
         })
     }
 
-    /// The next chunk. `None` after the last one, if the checksum is right and nothing follows it.
+    /// Reads the next chunk. After the last one, verifies the checksum and returns `None`. Trailing
+    /// data is an error.
     pub(crate) fn next(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         let length = self.take::<4>()?;
         self.hash.update(&length);
@@ -218,11 +209,12 @@ impl<R: Read> EncryptedChunks<R> {
     }
 }
 
-/// Copies a backup and checks that it is intact, which requires no key. `each` receives the number
-/// of chunks copied so far and the total according to the header.
+/// Copies a backup and verifies its checksum, which requires no key. `on_progress` receives the
+/// number of chunks copied so far and the total according to the header.
 ///
 /// # Errors
-/// The backup is not intact, or the copy cannot be written. The caller must then delete the copy.
+/// Fails if the backup is corrupt or the copy cannot be written. The caller must then delete the
+/// partial copy.
 pub fn copy(
     from: impl Read,
     mut to: impl Write,
@@ -250,7 +242,6 @@ pub fn copy(
     Ok(chunks.header)
 }
 
-/// Converts the error for [`Read`], which can only return an [`io::Error`].
 pub(crate) fn as_io(error: BackupError) -> io::Error {
     match error {
         BackupError::Io(error) => error,

@@ -33,7 +33,7 @@ fn written(snapshot: &[u8], header: &BackupHeader) -> Vec<u8> {
     bytes
 }
 
-/// Reads a backup as a restore does: first without the key, then with it.
+/// Reads a backup the way a restore does: verifies the checksum, then decrypts it.
 fn read(bytes: &[u8], passphrase: Option<&str>) -> Result<Vec<u8>, BackupError> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("backup");
@@ -48,7 +48,7 @@ fn read(bytes: &[u8], passphrase: Option<&str>) -> Result<Vec<u8>, BackupError> 
     Ok(snapshot)
 }
 
-/// Reads a backup with its key only, as if its checksum were right.
+/// Decrypts a backup without verifying its checksum first.
 fn decrypt(bytes: &[u8]) -> Result<Vec<u8>, BackupError> {
     let chunks = read::EncryptedChunks::begin(bytes)?;
     let key = BackupKey::derive(&chunks.header, Some(&ring(1)), None)?;
@@ -59,7 +59,6 @@ fn decrypt(bytes: &[u8]) -> Result<Vec<u8>, BackupError> {
     Ok(snapshot)
 }
 
-/// Bytes that DEFLATE cannot compress.
 fn noise(len: usize) -> Vec<u8> {
     let mut state = 1_u64;
     let next = || {
@@ -137,8 +136,7 @@ fn every_changed_byte_and_cut_is_refused() {
     ));
 }
 
-/// Replaces the checksum by the right one for these bytes. This needs no key, so an attacker can do
-/// it too.
+/// Recomputes the trailing checksum, as an attacker without the key could.
 fn repaired(mut bytes: Vec<u8>) -> Vec<u8> {
     let end = bytes.len() - HASH_BYTES;
     let hash = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &bytes[..end]);

@@ -9,14 +9,11 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// The fastest level of DEFLATE. Most bytes of a session are random, so higher levels save little.
+/// The fastest DEFLATE level. Session data is mostly random, so higher levels save little space.
 const LEVEL: u8 = 1;
 
-/// Writes a backup of a snapshot. Each call of `to.write_all` passes at most one chunk, and only a
-/// few chunks are in memory, however long the snapshot is.
-///
-/// # Errors
-/// When the snapshot cannot be read, or the backup cannot be written.
+/// Writes `snapshot` as a backup, one chunk at a time. Only a few chunks are held in memory,
+/// regardless of the snapshot's size.
 pub fn write(
     mut snapshot: impl Read,
     header: &BackupHeader,
@@ -59,8 +56,8 @@ fn next_of(snapshot: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// An unfinished backup in `FILE.part`, which only its owner can read. It is deleted when this
-/// value is dropped.
+/// A backup that is being written to the temporary file `FILE.part`. The file is readable only by
+/// its owner, and is deleted on drop.
 pub struct NewBackupFile {
     file: File,
     part: PathBuf,
@@ -68,19 +65,15 @@ pub struct NewBackupFile {
 }
 
 impl NewBackupFile {
-    /// Creates `FILE.part`. What a killed process has left there is overwritten.
+    /// Creates `FILE.part`, overwriting any file left behind by a killed process.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if another process writes this backup now; otherwise the error
-    /// of the file system.
+    /// Returns [`io::ErrorKind::WouldBlock`] if another process is writing the same backup.
     pub fn create(path: &Path) -> io::Result<Self> {
         Self::create_as(path, path.with_added_extension("part"))
     }
 
-    /// Like [`Self::create`], with `part` as the temporary name.
-    ///
-    /// # Errors
-    /// Same as [`Self::create`].
+    /// Like [`Self::create`], but with a custom temporary path.
     pub fn create_as(path: &Path, part: PathBuf) -> io::Result<Self> {
         let file = File::options()
             .write(true)
@@ -105,16 +98,12 @@ impl NewBackupFile {
         Ok(new)
     }
 
-    /// The file to write to.
     #[must_use]
     pub fn file(&self) -> &File {
         &self.file
     }
 
-    /// Makes the backup durable, and gives it its name. An existing file is replaced.
-    ///
-    /// # Errors
-    /// The error of the file system.
+    /// Syncs the backup and renames it to its final path, replacing any existing file.
     pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.part, &self.path)?;
@@ -129,7 +118,7 @@ impl NewBackupFile {
 
 impl Drop for NewBackupFile {
     fn drop(&mut self) {
-        // After `finish`, there is no such file.
+        // Ignore errors, because `finish` may have already renamed the file.
         let _ = fs::remove_file(&self.part);
     }
 }

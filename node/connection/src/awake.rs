@@ -11,12 +11,13 @@ const TICK: Duration = Duration::from_millis(50);
 
 thread_local! {
     static CLOCK: Clock = Clock::system();
-    /// The last ticks of this thread, oldest first. After a stall, the next tick may come before the
-    /// thread has looked at its sockets. Two further ticks leave it time for that.
+    /// This thread's three most recent ticks, oldest first. After a stall, the next tick may fire
+    /// before the thread has polled its sockets, so the last tick before the stall is retained for
+    /// two more ticks.
     static TICKS: Cell<Option<[BootTime; 3]>> = const { Cell::new(None) };
 }
 
-/// Starts the ticks of this thread. They end with its runtime.
+/// Spawns a task that records ticks on this thread until its runtime shuts down.
 pub(crate) fn watch_this_thread() {
     if TICKS.replace(Some([CLOCK.with(Clock::boot); 3])).is_some() {
         return;
@@ -31,7 +32,7 @@ pub(crate) fn watch_this_thread() {
     });
 }
 
-/// The earliest time at which the bytes can have arrived that have just woken a task of this thread.
+/// Returns the earliest time at which the data that just woke the current task could have arrived.
 pub fn earliest_arrival(clock: &Clock) -> BootTime {
     let now = clock.boot();
     let waited_us = TICKS

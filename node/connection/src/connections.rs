@@ -1,8 +1,8 @@
 //! Tracks a listener's open connections and closes idle ones.
 //!
 //! The HTTP library applies a timeout only to the headers of a connection's first request. This
-//! module applies one to every connection that has no request in progress, and closes such
-//! connections early to make room when the listener is nearly full.
+//! module applies one to every connection that has no request in progress, and evicts such
+//! connections early when the listener is nearly full.
 
 use curfew_telemetry::names;
 use futures::future::{AbortHandle, Abortable};
@@ -17,15 +17,15 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::connection::connections";
 
-/// How often the listener looks for idle connections. Idle time is counted in these rounds, so that
-/// a request need not read a clock.
+/// How often to check for idle connections. Idle time is measured in these ticks, so that requests
+/// don't have to read the clock.
 pub(crate) const ROUND: Duration = Duration::from_millis(250);
-/// How many rounds a connection may wait for the complete head of its next request: 75 s.
+/// How long a connection may take to send the complete headers of its next request (75 s).
 const IDLE_ROUNDS_MAX: u64 = 300;
-/// How many rounds a connection must have been idle before it can be closed to make room: 1 s. A
-/// distant client needs this time to send its request.
+/// How long a connection must be idle before it can be evicted (1 s). This gives a high-latency
+/// client time to send its request.
 const SETTLING_ROUNDS: u64 = 4;
-/// The listener keeps `1 / FREE_PART` of its connections free for new clients.
+/// The listener keeps `1 / HEADROOM_DIVISOR` of its capacity free for new clients.
 const FREE_PART: usize = 16;
 /// The value of `idle_since` while a request is in progress.
 const IN_REQUEST: u64 = u64::MAX;
@@ -35,12 +35,13 @@ tokio::task_local! {
     static CURRENT: Arc<OpenConnection>;
 }
 
-/// Which connections are closed because they are idle for too long.
+/// Determines which connections the idle timeout applies to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum IdleRule {
-    /// All of them.
+    /// Close every idle connection.
     CloseAll,
-    /// Those that never sent a request. Clients keep the others for hours, to use them again.
+    /// Close only connections that never sent a request. Clients may keep the others in a pool for
+    /// hours.
     CloseSilent,
 }
 
@@ -51,7 +52,7 @@ pub struct Connections {
     idle_rule: IdleRule,
     round: Arc<AtomicU64>,
     open: Mutex<OpenConnections>,
-    /// Whether the log already has a warning that idle connections are closed to make room.
+    /// Whether the warning about evicting idle connections has already been logged.
     crowded: AtomicBool,
 }
 
@@ -62,17 +63,17 @@ struct OpenConnections {
 }
 
 struct OpenConnection {
-    /// The round in which the connection was opened or its last response ended.
+    /// The tick at which the connection was opened or finished its last response.
     idle_since: AtomicU64,
     has_sent_request: AtomicBool,
     round: Arc<AtomicU64>,
-    /// The task of the connection, if it is to be woken in the next round.
+    /// The waker to notify on the next tick. See [`wake_soon`].
     woken_soon: AtomicWaker,
     closer: AbortHandle,
 }
 
 impl Connections {
-    /// `max` is the number of connections at which the listener stops accepting new ones.
+    /// Creates a tracker for a listener that accepts up to `max` connections.
     pub fn new(listener: &'static str, max: usize, idle_rule: IdleRule) -> Self {
         gauge!(names::CONNECTIONS_MAX, "listener" => listener)
             .set(u32::try_from(max).unwrap_or(u32::MAX));
@@ -90,7 +91,7 @@ impl Connections {
         }
     }
 
-    /// Serves a connection until it ends or is closed here.
+    /// Runs a connection until it finishes, times out, or is evicted.
     pub async fn serve(&self, connection: impl Future) {
         let (closer, registration) = AbortHandle::new_pair();
         let place = self.enter(closer);
@@ -124,8 +125,8 @@ impl Connections {
         }
     }
 
-    /// Begins the next round: closes connections that were idle for too long, and makes room for
-    /// new ones.
+    /// Advances the tick, closes timed-out connections, and evicts idle ones if the listener is
+    /// nearly full.
     pub(crate) fn look_through(&self) {
         self.round.fetch_add(1, Ordering::Relaxed);
         let mut open = self.open();
@@ -144,16 +145,16 @@ impl Connections {
             .set(u32::try_from(open.by_id.len()).unwrap_or(u32::MAX));
     }
 
-    /// Closes several connections at once, so that a full listener need not search for one at each
-    /// new connection.
+    /// Evicts idle connections in a batch, so that a nearly full listener does not have to search
+    /// on every accept.
     fn make_room(&self, open: &mut OpenConnections) {
         let free = (self.max / FREE_PART).max(1);
         if open.by_id.len() + free <= self.max {
             return;
         }
-        // Connections that never sent a request are closed first, even if the listener must wait
-        // until they have been idle for `SETTLING_ROUNDS`. Otherwise new silent connections could
-        // displace a client that sends requests.
+        // Evict connections that never sent a request first, even if that means waiting for their
+        // grace period to end. Otherwise, a flood of unused connections could displace active
+        // clients.
         let round = self.round.load(Ordering::Relaxed);
         let is_settling = |one: &Arc<OpenConnection>| {
             !one.has_sent_request()
@@ -177,9 +178,9 @@ impl Connections {
         }
     }
 
-    /// Closes up to `count` idle connections for which `may_go` is true. Its second argument is the
-    /// number of rounds for which the connection has been idle. Connections that never sent a
-    /// request go first, then those that were idle the longest.
+    /// Closes up to `count` idle connections that match `should_close`, which receives a connection
+    /// and its idle time in ticks. Unused connections are closed first, then the longest idle.
+    /// Returns the number closed.
     fn close(
         &self,
         open: &mut OpenConnections,
@@ -220,15 +221,16 @@ impl OpenConnection {
         self.has_sent_request.load(Ordering::Relaxed)
     }
 
-    /// For how many rounds the connection has been idle; `None` while a request is in progress.
+    /// Returns how many ticks the connection has been idle, or `None` while a request is in
+    /// progress.
     fn idle_rounds(&self, round: u64) -> Option<u64> {
         let since = self.idle_since.load(Ordering::Relaxed);
         (since != IN_REQUEST).then(|| round.saturating_sub(since))
     }
 }
 
-/// Wakes this task in the next round of its connection, at the latest. For a task that is nearly
-/// always polled before then: waking it at once would cost another poll.
+/// Wakes the current task no later than the next tick. Use this when the task will almost certainly
+/// be polled before then, to avoid the extra poll that an immediate wakeup costs.
 pub fn wake_soon(task: &Context<'_>) {
     let is_served = CURRENT.try_with(|connection| connection.woken_soon.register(task.waker()));
     if is_served.is_err() {
@@ -236,7 +238,7 @@ pub fn wake_soon(task: &Context<'_>) {
     }
 }
 
-/// The entry of a connection in [`OpenConnections`]. Dropping it removes the entry.
+/// Removes a connection from [`OpenConnections`] when dropped.
 struct OpenEntry<'a> {
     connections: &'a Connections,
     id: u64,
@@ -249,12 +251,12 @@ impl Drop for OpenEntry<'_> {
     }
 }
 
-/// A request in progress: until it is dropped, its connection is not idle.
+/// Marks a connection as busy with a request until dropped.
 pub struct InRequest(Arc<OpenConnection>);
 
 impl InRequest {
-    /// Begins a request on the connection that this task serves. Does nothing if this task serves
-    /// no connection.
+    /// Starts a request on the current task's connection. Returns `None` if the task is not serving
+    /// a connection.
     pub fn begin() -> Option<Self> {
         CURRENT
             .try_with(|connection| Self::on(connection.clone()))

@@ -5,10 +5,10 @@ use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, sink};
 
-/// How long the client may take to read why it is refused.
+/// How long to wait for the client to read the rejection.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Sends the answers that are due and the refusal, and closes the connection.
+/// Sends any pending output followed by `message`, and closes the connection.
 pub async fn refuse(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     due: &[u8],

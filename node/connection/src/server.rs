@@ -1,4 +1,4 @@
-//! A server on one socket. It limits its connections and closes idle ones.
+//! A TCP server that limits the number of connections and closes idle ones.
 
 use super::awake::watch_this_thread;
 use super::connections::{Connections, IdleRule, ROUND};
@@ -12,49 +12,47 @@ use std::net::TcpListener;
 use std::sync::{Arc, Weak};
 use tokio::net::TcpStream;
 
-/// The most connections per thread, even if the process may open more files.
+/// Maximum connections per worker thread, regardless of the open file limit.
 const CONNECTIONS_PER_WORKER_MAX: usize = 25_000;
-/// How long sent data may stay unacknowledged by the client's kernel, or unread while the client's
-/// window is closed, milliseconds. A machine that loses power does not close its connections, and
-/// by default the kernel gives up only after 15 minutes. Until then every confirmation of a
-/// revocation would wait for a verifier on that machine.
+/// How long sent data may remain unacknowledged, or blocked by a full receive window. A machine
+/// that loses power does not close its connections, and the kernel's default timeout is 15 minutes.
+/// Until then, every revocation confirmation would wait for a verifier on that machine.
 #[cfg(target_os = "linux")]
 const UNSENT_MAX_MS: u32 = 60_000;
-/// How many connections may wait in the kernel to be accepted; `net.core.somaxconn` may allow fewer.
-/// When a node fails, its verifiers connect to the others at once. A connection that finds the queue
-/// full is delayed by a second, which is most of what is left of a lease.
+/// The accept queue length, which `net.core.somaxconn` may cap. When a node fails, all of its
+/// verifiers reconnect to other nodes at once. A full queue delays a connection by a second, which
+/// would use up most of the verifier's remaining lease.
 const BACKLOG: i32 = 16_384;
-/// How long a stopping server waits for running requests, seconds.
+/// How long a graceful shutdown waits for in-flight requests.
 const GRACE_SECONDS: u64 = 5;
 
 /// A running server. All clones control the same server.
 #[derive(Clone)]
 pub struct RunningServer(ServerHandle);
 
-/// The socket of a server, and the limits on its connections.
+/// A listening socket and its connection limits.
 pub struct ServerSocket {
     pub name: &'static str,
     pub socket: TcpListener,
-    /// The number of threads.
     pub workers: usize,
     /// The approximate connection limit. Additional connections wait in the kernel's backlog.
     pub connections_max: usize,
     pub idle_rule: IdleRule,
 }
 
-/// Tells the connections that their server stops.
+/// Notifies connections that the server is shutting down.
 #[derive(Clone)]
 pub struct StopSignal(Arc<dyn Fn() -> LocalBoxFuture<'static, ()> + Send + Sync>);
 
 impl StopSignal {
-    /// Waits until the server stops.
+    /// Waits until the server starts shutting down.
     pub fn stopped(&self) -> LocalBoxFuture<'static, ()> {
         (self.0)()
     }
 }
 
 impl RunningServer {
-    /// Takes no new connection, closes idle ones, and gives running requests a few seconds to
+    /// Stops accepting connections, closes idle ones, and gives in-flight requests a few seconds to
     /// finish.
     pub async fn stop(&self) {
         telemetry::silence_accepting();
@@ -68,8 +66,8 @@ impl RunningServer {
 }
 
 impl ServerSocket {
-    /// Starts the worker threads. Each thread serves its connections with a separate service, which
-    /// `serving` creates. Must be called within an actix system.
+    /// Starts the worker threads. `build_factory` returns the function that creates each worker's
+    /// service. Must be called within an actix system.
     pub fn serve<NewService, Factory>(
         self,
         serving: impl FnOnce(Arc<Connections>, StopSignal) -> NewService,
@@ -118,7 +116,7 @@ async fn look_after(connections: Weak<Connections>) {
     }
 }
 
-/// Sets [`UNSENT_MAX_MS`] on the listening socket. Accepted connections inherit it.
+/// Sets [`TCP_USER_TIMEOUT_MS`] on the listening socket. Accepted connections inherit it.
 #[cfg(target_os = "linux")]
 fn give_up_in_time(socket: &TcpListener) -> io::Result<()> {
     Ok(rustix::net::sockopt::set_tcp_user_timeout(
@@ -127,7 +125,7 @@ fn give_up_in_time(socket: &TcpListener) -> io::Result<()> {
     )?)
 }
 
-/// Only Linux has that option.
+/// Does nothing, because `TCP_USER_TIMEOUT` is Linux-specific.
 #[cfg(not(target_os = "linux"))]
 fn give_up_in_time(_: &TcpListener) -> io::Result<()> {
     Ok(())

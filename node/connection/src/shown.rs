@@ -9,7 +9,7 @@ use std::sync::Arc;
 #[derive(Default)]
 pub struct ShownCertificates {
     sources: Vec<(&'static str, ValiditySource)>,
-    /// Those of the `api` listener, where providers call.
+    /// Failed handshakes on the `api` listener, which identity providers connect to.
     pub api_failures: HandshakeFailures,
 }
 
@@ -19,7 +19,8 @@ enum ValiditySource {
 }
 
 impl ShownCertificates {
-    /// Notes the certificate of a listener, and each one that replaces it.
+    /// Starts tracking a listener's certificate, including later replacements. The listener must
+    /// use the returned configuration.
     pub fn follow(
         &mut self,
         listener: &'static str,
@@ -49,7 +50,8 @@ impl ShownCertificates {
         Some(tls)
     }
 
-    /// `None` for a listener that waits for its first certificate.
+    /// Returns the validity period of each listener's certificate, or `None` for a listener that
+    /// has no certificate yet.
     pub fn by_listener(&self) -> BTreeMap<String, Option<Validity>> {
         let present = |source: &ValiditySource| match source {
             ValiditySource::Files(last) => Some(**last.load()),

@@ -17,27 +17,26 @@ use tokio_rustls::server::TlsStream;
 
 const LOG_TARGET: &str = "curfew_api::connection::tls";
 
-/// How often the node looks for a new certificate.
+/// How often to check the certificate files for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How long a client may take for the handshake.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(5);
-/// A record with the fatal alert `internal_error` (RFC 8446, section 6). An alert has no text.
+/// A TLS record with the fatal alert `internal_error` (RFC 8446, section 6). Alerts cannot carry an
+/// error message.
 const NO_CERTIFICATE_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
 
-/// Where the certificates of a listener come from.
+/// The source of a listener's certificate.
 pub enum ListenerTls {
-    /// From files.
     Files {
-        /// The first certificate.
+        /// The certificate loaded at startup.
         certificate: Certificate,
-        /// Reads the next certificate; `None` if nothing has changed since the last call. It may block.
         read_again: ReadAgain,
     },
-    /// From the cluster's CA.
+    /// The certificate is issued by the cluster's CA.
     Issued(IssuedCertificate),
 }
 
-/// See [`ListenerTls::Files`].
+/// Reloads the certificate files, or returns `None` if they have not changed since the last call.
+/// May block.
 pub(crate) type ReadAgain = Box<dyn FnMut() -> Option<Result<Certificate, String>> + Send>;
 
 /// The certificate that the cluster's CA has issued to this node. All clones share it.
@@ -51,7 +50,8 @@ struct Subscribers {
 }
 
 impl IssuedCertificate {
-    /// Shows a certificate to the new connections of all listeners that have none from files.
+    /// Installs `certificate` on every listener that uses the cluster's CA. Existing connections
+    /// are unaffected.
     pub fn show(&self, certificate: &Certificate) {
         let mut subscribers = self.lock();
         for server in subscribers.servers.iter().filter_map(Weak::upgrade) {
@@ -60,7 +60,6 @@ impl IssuedCertificate {
         subscribers.current = Some(certificate.clone());
     }
 
-    /// The certificate in use, if the node has one yet.
     #[must_use]
     pub fn current(&self) -> Option<Certificate> {
         self.lock().current.clone()
@@ -83,8 +82,8 @@ impl IssuedCertificate {
 /// Given the first byte from a client, returns the error response if the client is not using TLS.
 pub type PlaintextResponse = fn(u8) -> Option<String>;
 
-/// The failed handshakes of a listener. A client that does not trust the certificate leaves no other
-/// trace. All clones share them.
+/// A shared record of a listener's failed handshakes. These are the only sign that a client does
+/// not trust the certificate.
 #[derive(Clone, Default)]
 pub struct HandshakeFailures(Arc<Mutex<Option<FailedHandshakes>>>);
 
@@ -107,7 +106,7 @@ impl HandshakeFailures {
     }
 }
 
-/// Puts the connections of a listener under TLS.
+/// Accepts TLS connections for a listener.
 pub struct TlsServer {
     listener: &'static str,
     plaintext_response: PlaintextResponse,
@@ -118,7 +117,7 @@ pub struct TlsServer {
 }
 
 impl TlsServer {
-    /// Begins with a certificate, and looks for the next one until the last clone is dropped.
+    /// Creates the server, which picks up new certificates until it is dropped.
     pub fn start(
         listener: &'static str,
         tls: ListenerTls,
@@ -145,7 +144,8 @@ impl TlsServer {
                     read_again,
                     unusable: None,
                 };
-                // The files may be on a network drive, where reading can hang.
+                // Use a dedicated thread, because reads can hang if the files are on a network
+                // drive.
                 std::thread::Builder::new()
                     .name("certificate".to_owned())
                     .spawn(move || renew(&weak, renewal))?;
@@ -155,14 +155,14 @@ impl TlsServer {
     }
 
     fn report_expiry(&self, unix_seconds: Option<u64>) {
-        // A float represents these seconds exactly, far beyond the end of any certificate.
+        // An `f64` represents any realistic expiration time exactly.
         #[allow(clippy::cast_precision_loss)]
         gauge!(names::CERTIFICATE_EXPIRATION_TIMESTAMP_SECONDS, "listener" => self.listener)
             .set(unix_seconds.unwrap_or(0) as f64);
     }
 
-    /// Shows this certificate to new connections. TLS sessions of the old one are not resumed,
-    /// because each configuration has its own.
+    /// Uses `certificate` for new connections. Earlier TLS sessions cannot be resumed, because each
+    /// configuration has its own session cache.
     fn show(&self, certificate: Certificate) {
         self.report_expiry(certificate.expires_at);
         if let Some(doubt) = certificate.doubt(Timestamp(Clock::system().wall_ms())) {
@@ -171,8 +171,8 @@ impl TlsServer {
         self.server.store(Some(certificate.server));
     }
 
-    /// Like `accept`. A server that stops does not wait for handshakes: they are not requests
-    /// in progress.
+    /// Like `accept`, but abandons the handshake when `stopped` resolves, so that it does not delay
+    /// shutdown.
     pub async fn accept_until(
         self: Arc<Self>,
         stream: TcpStream,
@@ -184,7 +184,7 @@ impl TlsServer {
         }
     }
 
-    /// Completes the handshake; `None` if there is no TLS connection to serve.
+    /// Performs the TLS handshake. Returns `None` if it fails or the client sends nothing.
     async fn accept(&self, stream: TcpStream) -> Option<TlsStream<TcpStream>> {
         let (deadline, mut first) = (wait::Deadline::after(HANDSHAKE_WAIT_MAX), [0]);
         let client = stream.peer_addr().ok()?.ip();
@@ -248,7 +248,7 @@ fn renew(tls: &Weak<TlsServer>, mut renewal: Renewal) {
     }
 }
 
-/// Looks for the next certificate.
+/// Polls the certificate files for changes.
 struct Renewal {
     read_again: ReadAgain,
     /// The error from the previous check. The two files are replaced one at a time, so the next
@@ -259,7 +259,7 @@ struct Renewal {
 enum RenewalResult {
     Nothing,
     Certificate(Certificate),
-    /// Two reads in a row found the certificate unusable, for this reason.
+    /// The files were invalid and had not been fixed by the next check.
     Unusable(String),
 }
 
@@ -300,8 +300,8 @@ mod tests {
             ))
         };
         let bad = || Some(Err("wrong".to_owned()));
-        // A pair that is only half replaced, then the complete pair; then a pair that stays wrong,
-        // then the next one.
+        // Simulate a half-replaced key pair that is then completed, followed by a pair that stays
+        // invalid until it is replaced.
         let mut looks = vec![None, bad(), good(), None, bad(), None, None, good()].into_iter();
         let mut renewal = Renewal {
             read_again: Box::new(move || looks.next().flatten()),

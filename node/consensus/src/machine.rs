@@ -15,14 +15,13 @@ pub(crate) use std::net::TcpListener as BoundListener;
 pub(crate) use tokio::net::{TcpListener, TcpStream, lookup_host};
 pub(crate) use tokio::task::spawn_blocking;
 
-/// How long a connection may be silent before TCP probes it.
+/// How long a connection may be idle before TCP sends keepalive probes.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The time between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// How many probes may fail before the connection counts as dead.
+/// The connection is dropped after this many failed probes.
 const PROBES_MAX: u32 = 3;
 
-/// How many connections of peers may be open at once.
+/// Returns the maximum number of open peer connections.
 pub(crate) fn peer_connections_max() -> usize {
     Shares::divide(open_files::limit(), Workers::default()).peer
 }
@@ -48,8 +47,8 @@ fn keep_alive(stream: &TcpStream) -> rustix::io::Result<()> {
     sockopt::set_tcp_keepcnt(stream, PROBES_MAX)
 }
 
-/// Registers the connection with the current runtime. Otherwise each message would first wake the
-/// runtime that has accepted the connection.
+/// Registers the socket with the current runtime. Otherwise, every message would first wake the
+/// runtime that accepted the connection.
 pub(crate) fn move_here(socket: &mut TcpStream) -> io::Result<()> {
     *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
     Ok(())

@@ -7,20 +7,20 @@ use curfew_model::command::Outcome;
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::BootTime;
 
-/// How long a write may take. Both limits count from `since`, so the time in which a node was stalled
-/// counts too.
+/// The timeouts for a write. Both are measured from `started_at`, so they include any time that the
+/// node was stalled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WriteDeadline {
-    /// The caller has not sent the write before this time.
+    /// The earliest time at which the caller could have sent the write.
     pub since: BootTime,
-    /// After this many milliseconds, a write that has not reached a leader is not done.
+    /// A write that has not reached a leader within this time fails without being applied.
     pub begin_ms: u64,
-    /// After this many milliseconds, the outcome is unknown.
+    /// After this time, the outcome is reported as unknown.
     pub end_ms: u64,
 }
 
 impl WriteDeadline {
-    /// The limits for a write that outlasts an election.
+    /// Uses the default timeouts, which are long enough to cover a leader election.
     #[must_use]
     pub fn usual(since: BootTime) -> Self {
         Self {
@@ -31,28 +31,27 @@ impl WriteDeadline {
     }
 }
 
-/// The command is committed, and applied on this node.
+/// A command that has been committed and applied on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Done {
-    /// The index of its log entry.
     pub index: LogIndex,
-    /// The result of applying the command. [`Outcome::Refused`] is a certain result too.
+    /// The result of applying the command, which may be a rejection.
     pub outcome: Outcome,
-    /// When this node learned that the command was applied, by its boot clock.
+    /// When this node learned that the command was applied.
     pub known: BootTime,
-    /// The largest `max_staleness` that counted at that time, milliseconds. Every lease that was
-    /// given before has expired after this time.
+    /// The largest `max_staleness` in effect at `observed_at`. All leases granted earlier expire
+    /// within this duration.
     pub lease_bound_ms: u64,
 }
 
-/// The reason a proposal did not return [`Done`]. The messages are written for operators.
+/// The reason a proposal failed. The messages are written for operators.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// Definitely not applied. The command can be retried under any ID.
     #[error("the command was not applied: {0}")]
     NotDone(#[from] NotDone),
-    /// Perhaps done. If the command is proposed again, it may be done twice, unless it has an
-    /// idempotency key, or is a batch of the audit log under the same id.
+    /// The command may have been applied. A retry can apply it twice, unless it has an idempotency
+    /// key or is an audit log batch with the same ID.
     #[error("timed out; the command may or may not have been applied")]
     Unknown,
 }
@@ -60,30 +59,25 @@ pub enum ProposeError {
 /// The reason a command was definitely not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotDone {
-    /// There was no leader, or it could not be reached, within the deadline.
     #[error("no leader could be reached")]
     NoLeader,
-    /// The cluster has not formed yet.
     #[error("the cluster has not formed")]
     NotFormed,
-    /// A limit is reached. Holds its name.
+    /// The named limit has been reached.
     #[error("the limit {0} is reached")]
     Overloaded(&'static str),
-    /// The leader's disk has too little free space.
+    /// The leader is low on disk space.
     #[error("the disk is full")]
     DiskFull,
-    /// This node is no longer a member.
     #[error("this node was removed from the cluster")]
     Removed,
-    /// A member runs an earlier release, which cannot read the command.
     #[error(
         "a member runs an earlier release, which cannot read this command; upgrade all nodes first"
     )]
     MixedReleases,
-    /// The write has waited for so long that its caller may have sent a newer one.
+    /// The write was delayed for so long that the caller may have sent a newer one.
     #[error("the write waited too long on this node")]
     TooOld,
-    /// This node is about to stop.
     #[error("this node is shutting down")]
     Draining,
 }

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tracing::{Span, debug, debug_span};
 
-/// The spans of the steps in progress. Like the subscriber, it belongs to the process.
+/// The spans of the steps in progress. This is global, like the `tracing` subscriber.
 static OPEN: Mutex<BTreeMap<WriteStep, Span>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,14 +24,14 @@ enum WriteStep {
     Commit(LogIndex),
 }
 
-/// The span of a step. The next step can find it until this is dropped.
+/// A guard that keeps a step's span registered so that the next step can look it up.
 pub(crate) struct StepSpan {
     step: WriteStep,
     span: Span,
 }
 
 impl StepSpan {
-    /// `None` if the span is off.
+    /// Registers the span, or returns `None` if it is disabled.
     fn open(step: WriteStep, span: Span) -> Option<Self> {
         if span.is_disabled() {
             return None;
@@ -47,7 +47,8 @@ impl Drop for StepSpan {
     }
 }
 
-/// This node proposes a request. The span is a child of the current one, which the listener opened.
+/// Opens the `write` span for a request that this node proposes. Its parent is the current span,
+/// which the listener opened.
 pub(crate) fn write(request: &Request) -> Option<StepSpan> {
     let span = debug_span!(target: WRITES, "write", command = request.command.variant());
     let write = StepSpan::open(WriteStep::Write(request.id), span)?;
@@ -55,7 +56,6 @@ pub(crate) fn write(request: &Request) -> Option<StepSpan> {
     Some(write)
 }
 
-/// An attempt of a write has ended.
 pub(crate) fn attempt_ended(
     write: Option<&StepSpan>,
     result: &'static str,
@@ -68,7 +68,7 @@ pub(crate) fn attempt_ended(
     }
 }
 
-/// A request is committed, and this node is about to apply it.
+/// Opens the `commit` span for a request that this node is about to apply.
 pub(crate) fn commit(index: LogIndex, request: &Request) -> Option<StepSpan> {
     let span =
         debug_span!(target: WRITES, parent: &find(WriteStep::Write(request.id)), "commit", index);
@@ -80,7 +80,7 @@ pub(crate) fn commit(index: LogIndex, request: &Request) -> Option<StepSpan> {
     Some(commit)
 }
 
-/// The feed has the revocations of an entry, for all subscribers of this node.
+/// Records that an entry's revocations were published to the feed.
 pub(crate) fn feed(index: LogIndex) {
     let span = debug_span!(target: WRITES, parent: &find(WriteStep::Commit(index)), "feed");
     span.in_scope(|| debug!(target: WRITES, index, "published"));

@@ -13,31 +13,28 @@ use rcgen::{
 use std::time::Duration;
 
 const DAY_MS: u64 = 86_400_000;
-/// How long a CA is valid, milliseconds.
 const CA_LIFE_MS: u64 = 3_650 * DAY_MS;
-/// How long the certificate of a node is valid, milliseconds.
 const CERTIFICATE_LIFE_MS: u64 = 90 * DAY_MS;
-/// The age at which a node replaces its certificate, milliseconds.
+/// The age at which a node renews its certificate.
 const RENEWAL_AGE_MS: u64 = 30 * DAY_MS;
-/// How far the clock of a client may be behind that of a node, milliseconds.
+/// Certificates are backdated by this much to allow for clients with slow clocks.
 const BACKDATING_MS: u64 = DAY_MS;
-/// A CA is valid from here on, so that it survives a cluster time that is set back.
+/// Every CA has this fixed start date, so that it stays valid if cluster time is set back.
 const CA_VALID_FROM: Timestamp = Timestamp(WALL_FLOOR_MS - BACKDATING_MS);
 
-/// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
-    /// The cluster secrets of this node do not fit.
+    /// This node's cluster secrets cannot encrypt or decrypt the CA's key.
     #[error(
         "the CA's private key cannot be used: {0}. Give the node that secret; if it is lost, run `curfew ca reset`"
     )]
     Secret(#[from] UnwrapError),
-    /// The library has refused a name or a key.
+    /// `rcgen` rejected a name or a key.
     #[error("the certificate cannot be created: {0}")]
     Certificate(#[from] rcgen::Error),
 }
 
-/// The certificate of a node. It has no `Debug`, because it contains the private key.
+/// A node's certificate. It does not implement `Debug` because it contains the private key.
 pub struct NodeCertificate {
     /// The private key, the certificate and its chain.
     pub pem: String,
@@ -45,7 +42,8 @@ pub struct NodeCertificate {
 }
 
 impl NodeCertificate {
-    /// Whether the node should replace it: it is old, or the clock was set back since.
+    /// Returns true if the certificate has reached its renewal age, or the clock has been set back
+    /// since it was issued.
     #[must_use]
     pub fn is_due(&self, now: Timestamp) -> bool {
         now.ms_since(self.issued_at) >= RENEWAL_AGE_MS
@@ -53,14 +51,11 @@ impl NodeCertificate {
     }
 }
 
-/// Makes a CA, and encrypts its key under the cluster secret with this id.
-///
-/// # Errors
-/// The ring lacks that secret.
+/// Creates a CA and encrypts its key with the cluster secret identified by `secret_id`.
 pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Timestamp) -> Result<Ca, CaError> {
-    // Clients find an issuer by its name, so two CAs must not share one.
+    // Clients look up issuers by name, so each CA needs a unique name.
     let name = format!("Curfew CA {}", hex(&random::bytes::<4>()));
-    // A machine without a battery may show a time that is long past.
+    // A machine without a battery-backed clock may report a time far in the past.
     let begins_at = now.max(Timestamp(WALL_FLOOR_MS));
     let expires_at = Timestamp(begins_at.plus_ms(CA_LIFE_MS).unix_seconds() * 1_000);
     let key = KeyPair::generate()?;
@@ -79,10 +74,7 @@ pub fn create(secrets: &SecretRing, secret_id: [u8; 8], now: Timestamp) -> Resul
     })
 }
 
-/// Has the signing CA and the next one certify each other.
-///
-/// # Errors
-/// The secrets do not decrypt both keys.
+/// Cross-signs the current CA and the next CA in both directions.
 pub fn cross_sign(secrets: &SecretRing, signing: &Ca, next: Ca) -> Result<OtherCa, CaError> {
     let certify = |subject: &Ca, by: &Ca| -> Result<String, CaError> {
         let params = ca_params(&subject.name, subject.expires_at);
@@ -97,11 +89,11 @@ pub fn cross_sign(secrets: &SecretRing, signing: &Ca, next: Ca) -> Result<OtherC
     })
 }
 
-/// Makes a key and its certificate for these host names and IP addresses. The certificate does not
-/// outlive the CA.
+/// Generates a key and issues a certificate for the given host names and IP addresses. The
+/// certificate expires no later than the CA.
 ///
 /// # Errors
-/// The secrets do not decrypt the key of the CA, or a name is not ASCII.
+/// Fails if the CA's key cannot be decrypted or a host name is not ASCII.
 pub fn issue(
     secrets: &SecretRing,
     cas: &CaRing,
@@ -133,7 +125,7 @@ fn issuer(secrets: &SecretRing, ca: &Ca) -> Result<Issuer<'static, KeyPair>, CaE
 
 fn ca_params(name: &str, expires_at: Timestamp) -> CertificateParams {
     let mut params = common_params(name, CA_VALID_FROM, expires_at);
-    // A chain has at most one certificate between the CA and the node: the cross-signed one.
+    // Allow one intermediate certificate, for cross-signing.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params

@@ -1,5 +1,5 @@
-//! The cryptography of a node: the cluster secret, session tokens and API keys, signing keys and
-//! JWTs, and the cluster's certificate authority.
+//! Cryptography for nodes: the cluster secret, session tokens, API keys, signing keys, JWTs, and
+//! the cluster's certificate authority.
 
 #![forbid(unsafe_code)]
 

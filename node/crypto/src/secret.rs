@@ -1,9 +1,8 @@
-//! The cluster secret, and the keys that are derived from it. Every node of a cluster knows the
-//! secret, and no other machine does.
+//! The cluster secret and the keys derived from it. Only the cluster's nodes know the secret.
 //!
-//! Each purpose has its own key (HKDF-SHA256, RFC 5869, with one label each), so that a key cannot
-//! be used for another purpose. Every encrypted value in the state has an [`Owner`], which adds it
-//! to the list of encrypted values.
+//! A separate key is derived for each purpose, using HKDF-SHA256 (RFC 5869) with a distinct label.
+//! Every encrypted value in the state is identified by an [`Owner`], so that all of them can be
+//! enumerated.
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac};
@@ -14,9 +13,8 @@ use curfew_platform::random;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The shortest cluster secret, bytes.
 pub const SECRET_MIN_BYTES: usize = 32;
-/// The most cluster secrets that a node may be given at once.
+/// Maximum number of cluster secrets that can be configured on a node.
 pub const SECRETS_MAX: usize = 8;
 
 const LABEL_WRAP: &[u8] = b"curfew wrap v1";
@@ -27,73 +25,64 @@ const LABEL_ADMIT: &[u8] = b"curfew admit v1";
 const LABEL_BACKUP: &[u8] = b"curfew backup v1";
 const LABEL_ID: &[u8] = b"curfew secret-id v1";
 
-/// The text of a new secret: 256 random bits in 43 characters. None of them has a special meaning
-/// in a shell, an editor or an environment file.
+/// Generates a 256-bit secret, encoded as 43 characters that need no escaping in a shell or an
+/// environment file.
 #[must_use]
 pub fn new_text() -> String {
     URL_SAFE_NO_PAD.encode(random::bytes::<32>())
 }
 
-/// Why the configured cluster secrets cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
-    /// The secret is too short to be safe. Holds its length in bytes.
+    /// The secret is too short. Contains its length in bytes.
     #[error("a cluster secret needs at least {SECRET_MIN_BYTES} bytes, but this one has {0}")]
     TooShort(usize),
-    /// No secret was given.
     #[error("there is no cluster secret")]
     None,
-    /// More than [`SECRETS_MAX`] secrets were given. Holds their number.
     #[error("at most {SECRETS_MAX} cluster secrets are allowed, but there are {0}")]
     TooMany(usize),
-    /// One secret was given twice.
     #[error("the same cluster secret occurs twice")]
     Twice,
 }
 
-/// Why a private key or a sealed secret could not be decrypted.
+/// An error from decrypting a private key or a sealed secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnwrapError {
-    /// It is encrypted under a cluster secret that this node was not given. Holds the id of that
-    /// secret in hexadecimal digits.
+    /// This node does not have the required cluster secret. Contains the secret's hex-encoded ID.
     #[error("it is encrypted with cluster secret {0}, which this node does not have")]
     UnknownSecret(String),
-    /// The bytes were changed, or they belong to another kid or write.
+    /// The ciphertext was modified, or was encrypted for a different [`Owner`].
     #[error("it is damaged, or was encrypted for another kid or write")]
     Damaged,
 }
 
-/// One secret of the cluster.
+/// A cluster secret and its derived keys.
 pub struct ClusterSecret {
-    /// The secret as it was given. A node that joins receives it in this form.
+    /// The raw secret, which is sent to joining nodes.
     bytes: Vec<u8>,
     id: [u8; 8],
-    /// The key that encrypts the signing keys.
+    /// Encrypts the signing keys.
     wrap: [u8; 32],
-    /// The keys of sealed secrets are derived from this, one per scope.
+    /// Used to derive an encryption key for each scope of sealed secrets.
     seal: hkdf::Prk,
-    /// The keys of backups are derived from this, one per backup.
+    /// Used to derive a key for each backup.
     backup: hkdf::Prk,
-    /// The secrets of [`AdmissionSecret`] are derived from this, one per node id.
+    /// Used to derive an [`AdmissionSecret`] for each node ID.
     admit: hkdf::Prk,
     peer: [u8; 32],
     log: [u8; 32],
 }
 
-/// The id and the secret of the invitation with which an operator admits an empty node that has the
-/// cluster secret.
+/// Invitation credentials derived from the cluster secret. They let an operator admit an empty node
+/// that already has the secret.
 pub struct AdmissionSecret {
-    /// The public id of the invitation.
+    /// The invitation's public ID.
     pub id: [u8; 12],
-    /// Its secret.
     pub secret: [u8; 32],
 }
 
 impl ClusterSecret {
-    /// Takes at least [`SECRET_MIN_BYTES`] bytes.
-    ///
-    /// # Errors
-    /// [`SecretError::TooShort`].
+    /// Derives all keys from a raw secret of at least [`SECRET_MIN_BYTES`] bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, SecretError> {
         if bytes.len() < SECRET_MIN_BYTES {
             return Err(SecretError::TooShort(bytes.len()));
@@ -121,19 +110,19 @@ impl ClusterSecret {
     }
 }
 
-/// Binds an encrypted key of a session to its purpose.
+/// Associated data for encrypted session keys.
 const SESSION_KEY: &[u8] = b"session key";
-/// The same for the private key of a CA.
+/// Associated data for encrypted CA keys.
 const CA_KEY: &[u8] = b"ca key";
-/// The label of the key for the secrets of webhooks.
 const WEBHOOK_SECRET: &[u8] = b"webhook secret";
 
 impl ClusterSecret {
-    /// The key for the values of an owner, and the bytes to which they are bound.
+    /// Returns the encryption key and associated data for `owner`.
     fn cipher<'a>(&self, owner: &'a Owner) -> (LessSafeKey, Aad<&'a [u8]>) {
         let (key, bound_to): ([u8; 32], &[u8]) = match owner {
             Owner::SigningKey(kid) => (self.wrap, kid.as_bytes()),
-            // A key keeps its encryption when it becomes a plain one, or a session again.
+            // Session and non-session keys share a cipher, so that reclassifying a key does not
+            // require re-encrypting it.
             Owner::SessionKey(token) | Owner::PlainKey(token) => {
                 (derive(&self.seal, &token.0), SESSION_KEY)
             }
@@ -168,7 +157,6 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// The number of bytes to derive with HKDF.
 struct Length(usize);
 
 impl hkdf::KeyType for Length {
@@ -186,19 +174,15 @@ fn derive<const N: usize>(root: &hkdf::Prk, label: &[u8]) -> [u8; N] {
     key
 }
 
-/// The cluster secrets of this node. The first one encrypts, and each of them decrypts. Two nodes
-/// prove to each other that they know all their common secrets. The order in the settings does not
-/// matter for that.
+/// This node's cluster secrets. The first one is used for encryption, and all of them for
+/// decryption. Peer authentication uses every secret that both nodes have, regardless of order.
 #[derive(Debug)]
 pub struct SecretRing {
     secrets: Vec<ClusterSecret>,
 }
 
 impl SecretRing {
-    /// Takes 1 to [`SECRETS_MAX`] different secrets.
-    ///
-    /// # Errors
-    /// See [`SecretError`].
+    /// Creates a ring from 1 to [`SECRETS_MAX`] distinct secrets.
     pub fn new(secrets: Vec<ClusterSecret>) -> Result<Self, SecretError> {
         if secrets.is_empty() {
             return Err(SecretError::None);
@@ -214,13 +198,14 @@ impl SecretRing {
         }
     }
 
-    /// The ids of the secrets, the encrypting one first. An id reveals nothing about its secret.
+    /// Returns the secrets' IDs, starting with the one used for encryption. An ID reveals nothing
+    /// about its secret.
     #[must_use]
     pub fn ids(&self) -> Vec<[u8; 8]> {
         self.secrets.iter().map(|secret| secret.id).collect()
     }
 
-    /// The secrets themselves, for a node that joins.
+    /// Returns the raw secrets to send to a joining node.
     #[must_use]
     pub fn reveal(&self) -> Vec<Vec<u8>> {
         self.secrets
@@ -229,8 +214,8 @@ impl SecretRing {
             .collect()
     }
 
-    /// The credentials with which an empty node asks for admission: one for each cluster secret,
-    /// that of the encrypting secret first. `node_id` is the id in the settings of that node.
+    /// Derives the credentials that an empty node uses to request admission, one per cluster secret
+    /// in ring order. `node_id` is that node's configured ID.
     #[must_use]
     pub fn admission_secrets(&self, node_id: u64) -> Vec<AdmissionSecret> {
         let label = |part: &[u8]| [part, &node_id.to_be_bytes()].concat();
@@ -241,7 +226,7 @@ impl SecretRing {
         self.secrets.iter().map(of).collect()
     }
 
-    /// The id of the secret that encrypts.
+    /// Returns the ID of the secret used for encryption.
     #[must_use]
     pub fn first_id(&self) -> [u8; 8] {
         self.secrets
@@ -250,13 +235,12 @@ impl SecretRing {
             .id
     }
 
-    /// The key with which this node and a peer prove to each other that they know all their common
-    /// secrets. `theirs` are the ids of the secrets that the peer claims to have. `None` if there
-    /// is no common one.
+    /// Derives the peer authentication key from all secrets that this node shares with the peer, or
+    /// returns `None` if they share none. `peer_ids` lists the secrets that the peer claims to
+    /// have.
     ///
-    /// The proof must cover the ids that both sides sent. Otherwise an attacker between them could
-    /// remove ids, and fewer secrets would be proven. The common secrets are sorted by id, so that
-    /// both sides get the same key.
+    /// The proof must cover the IDs that both sides sent, or a man-in-the-middle could remove IDs
+    /// to weaken it. The shared secrets are sorted by ID so that both sides derive the same key.
     #[must_use]
     pub fn peer_key(&self, theirs: &[[u8; 8]]) -> Option<PeerKey> {
         let common: Vec<u8> = self
@@ -268,9 +252,8 @@ impl SecretRing {
         (!common.is_empty()).then(|| PeerKey(hmac::Key::new(hmac::HMAC_SHA256, &common)))
     }
 
-    /// The key for the tags that replace ids in logs. Equal ids have equal tags, but a tag does not
-    /// reveal its id. The key comes from the first secret, so adding a secret behind it changes no
-    /// tag.
+    /// Returns the key used to pseudonymize IDs in logs. It is derived from the first secret, so
+    /// appending a secret does not change the resulting tags.
     #[must_use]
     pub fn log_key(&self) -> LogKey {
         let first = self
@@ -280,10 +263,10 @@ impl SecretRing {
         LogKey(hmac::Key::new(hmac::HMAC_SHA256, &first.log))
     }
 
-    /// Encrypts a value under the first secret. `nonce` must be new random bytes each time.
+    /// Encrypts a value with the first secret. `nonce` must be random and never reused.
     ///
     /// # Panics
-    /// When the value exceeds 64 GiB, the limit of AES-GCM.
+    /// Panics if the value exceeds the AES-GCM limit of 64 GiB.
     #[must_use]
     pub fn encrypt(&self, owner: &Owner, bytes: &[u8], nonce: [u8; 12]) -> SealedSecret {
         self.secrets
@@ -292,10 +275,7 @@ impl SecretRing {
             .encrypt(owner, bytes, nonce)
     }
 
-    /// Encrypts a value under the secret with this id.
-    ///
-    /// # Errors
-    /// [`UnwrapError::UnknownSecret`].
+    /// Encrypts a value with the secret identified by `secret_id`.
     pub(crate) fn encrypt_under(
         &self,
         secret_id: &[u8; 8],
@@ -306,11 +286,8 @@ impl SecretRing {
         Ok(self.by_secret_id(secret_id)?.encrypt(owner, bytes, nonce))
     }
 
-    /// Decrypts what [`encrypt`](Self::encrypt) encrypted for the same owner. Any node with the same
-    /// secret can do this.
-    ///
-    /// # Errors
-    /// See [`UnwrapError`].
+    /// Decrypts a value produced by [`encrypt`](Self::encrypt) for the same owner, on any node with
+    /// the same secret.
     pub fn decrypt(&self, owner: &Owner, sealed: &SealedSecret) -> Result<Vec<u8>, UnwrapError> {
         let (key, bound_to) = self.by_secret_id(&sealed.secret_id)?.cipher(owner);
         let mut bytes = sealed.ciphertext.clone();
@@ -321,14 +298,15 @@ impl SecretRing {
         Ok(bytes)
     }
 
-    /// Encrypts a private key, as [`encrypt`](Self::encrypt) does.
+    /// Encrypts a private signing key. See [`encrypt`](Self::encrypt).
     #[must_use]
     pub fn wrap(&self, kid: &str, pkcs8: &[u8], nonce: [u8; 12]) -> WrappedSigningKey {
         self.encrypt(&Owner::SigningKey(kid.to_owned()), pkcs8, nonce)
             .into()
     }
 
-    /// Encrypts a private key under the secret with this id; `None` if this node does not have it.
+    /// Encrypts a private signing key with the given secret. Returns `None` if this node does not
+    /// have that secret.
     #[must_use]
     pub fn wrap_under(
         &self,
@@ -342,20 +320,13 @@ impl SecretRing {
         sealed.ok().map(Into::into)
     }
 
-    /// Decrypts what [`wrap`](Self::wrap) encrypted for the same `kid`. Any node with the same
-    /// secret can do this.
-    ///
-    /// # Errors
-    /// See [`UnwrapError`].
+    /// Decrypts a private key produced by [`wrap`](Self::wrap) for the same `kid`.
     pub fn unwrap(&self, kid: &str, wrapped: &WrappedSigningKey) -> Result<Vec<u8>, UnwrapError> {
         self.decrypt(&Owner::SigningKey(kid.to_owned()), &wrapped.clone().into())
     }
 
-    /// Encrypts a private key again, under the first secret. `None` if it is already encrypted
-    /// under that secret. `nonce` must be new random bytes each time.
-    ///
-    /// # Errors
-    /// See [`UnwrapError`].
+    /// Re-encrypts a private key with the first secret, or returns `None` if it already uses that
+    /// secret. `nonce` must be random and never reused.
     pub fn rewrap(
         &self,
         kid: &str,
@@ -368,9 +339,9 @@ impl SecretRing {
         Ok(Some(self.wrap(kid, &self.unwrap(kid, wrapped)?, nonce)))
     }
 
-    /// Encrypts a secret that a response showed, so that a retry can show it again. The key is
-    /// derived from the first cluster secret and the scope of the write, and the result is bound to
-    /// the hash of the write's body. `nonce` must be new random bytes each time.
+    /// Encrypts a secret issued by an idempotent write, so that a retry can return it again. The
+    /// key is derived from the write's scope, and the ciphertext is bound to the hash of the
+    /// request body. `nonce` must be random and never reused.
     #[must_use]
     pub fn seal(
         &self,
@@ -382,26 +353,22 @@ impl SecretRing {
         self.encrypt(&Owner::ShownSecret((*scope, *body)), shown, nonce)
     }
 
-    /// Encrypts the key under which an application keeps a session. `token` is the hash of the key.
-    /// `nonce` must be new random bytes each time.
+    /// Encrypts the key under which an application stores a session. `nonce` must be random and
+    /// never reused.
     #[must_use]
     pub fn seal_key(&self, token: &[u8; 32], key: &[u8], nonce: [u8; 12]) -> SealedSecret {
         self.encrypt(&Owner::SessionKey(TokenHash(*token)), key, nonce)
     }
 
-    /// Decrypts what [`seal_key`](Self::seal_key) encrypted. `None` if this ring has not the cluster
-    /// secret, or the bytes are damaged.
+    /// Decrypts a key produced by [`seal_key`](Self::seal_key). Returns `None` if the cluster
+    /// secret is missing or the ciphertext is corrupt.
     #[must_use]
     pub fn unseal_key(&self, token: &[u8; 32], sealed: &SealedSecret) -> Option<Vec<u8>> {
         self.decrypt(&Owner::SessionKey(TokenHash(*token)), sealed)
             .ok()
     }
 
-    /// Decrypts what [`seal`](Self::seal) encrypted for the same write. Any node with the same
-    /// secret can do this.
-    ///
-    /// # Errors
-    /// See [`UnwrapError`].
+    /// Decrypts a secret produced by [`seal`](Self::seal) for the same write.
     pub fn unseal(
         &self,
         scope: &[u8; 32],
@@ -412,11 +379,7 @@ impl SecretRing {
         <[u8; 32]>::try_from(shown).map_err(|_| UnwrapError::Damaged)
     }
 
-    /// The key of a backup that is encrypted under the secret with this id. `salt` are the random
-    /// bytes of that backup.
-    ///
-    /// # Errors
-    /// [`UnwrapError::UnknownSecret`].
+    /// Derives a backup's encryption key from its random `salt` and the secret identified by `id`.
     pub fn backup_key(&self, id: &[u8; 8], salt: &[u8; 32]) -> Result<[u8; 32], UnwrapError> {
         self.by_secret_id(id)
             .map(|secret| derive(&secret.backup, salt))
@@ -437,19 +400,19 @@ impl SecretRing {
     }
 }
 
-/// Proves to a peer that this node knows the common cluster secrets, and checks the peer's proof.
+/// The key that two peers use to prove that they know their shared cluster secrets.
 #[derive(Clone)]
 pub struct PeerKey(hmac::Key);
 
 impl PeerKey {
-    /// HMAC-SHA256 over everything that both sides have sent.
+    /// Computes the HMAC-SHA256 of the handshake transcript.
     #[must_use]
     pub fn prove(&self, transcript: &[u8]) -> [u8; 32] {
         let tag = hmac::sign(&self.0, transcript);
         tag.as_ref().try_into().expect("HMAC-SHA256 has 32 bytes")
     }
 
-    /// Whether `proof` is the proof for `transcript`. Compares in constant time.
+    /// Verifies `proof` against `transcript` in constant time.
     #[must_use]
     pub fn verify(&self, transcript: &[u8], proof: &[u8]) -> bool {
         hmac::verify(&self.0, transcript, proof).is_ok()
@@ -462,12 +425,12 @@ impl fmt::Debug for PeerKey {
     }
 }
 
-/// Turns ids into tags that may appear in logs.
+/// Maps IDs to stable tags that are safe to log because they do not reveal the ID.
 #[derive(Clone)]
 pub struct LogKey(hmac::Key);
 
 impl LogKey {
-    /// The tag for `bytes`: twelve hexadecimal digits.
+    /// Returns the tag for `bytes` as 12 hex digits.
     #[must_use]
     pub fn tag(&self, bytes: &[u8]) -> String {
         let tag = hmac::sign(&self.0, bytes);
@@ -481,7 +444,7 @@ impl fmt::Debug for LogKey {
     }
 }
 
-/// The bytes as hexadecimal digits, two for each byte.
+/// Encodes `bytes` as lowercase hex.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
     let digit = |half: u8| char::from_digit(u32::from(half), 16).expect("half a byte is below 16");
@@ -521,9 +484,9 @@ mod tests {
         );
     }
 
-    /// The derived values must never change: stored keys are encrypted under them, and nodes of two
-    /// releases must understand each other. Another implementation (Python: hmac, cryptography)
-    /// computed the expected values.
+    /// Derived values must never change, because stored keys and mixed-version clusters depend on
+    /// them. The expected values were computed independently with Python's `hmac` and
+    /// `cryptography`.
     #[test]
     fn derived_values_are_what_hkdf_says() {
         let ring = ring(&[7]);
@@ -583,8 +546,8 @@ mod tests {
         );
     }
 
-    /// During a change of the secret, some nodes do not have the new one yet, and some do not have
-    /// the old one any more.
+    /// During a secret rotation, some nodes lack the new secret while others have already dropped
+    /// the old one.
     #[test]
     fn peers_prove_all_common_secrets() {
         let key = |own: &[u8], theirs: &[u8]| ring(own).peer_key(&ring(theirs).ids());
@@ -600,8 +563,7 @@ mod tests {
             assert!(proof(one, other).is_some());
         }
         assert!(key(&[1], &[2]).is_none() && ring(&[1]).peer_key(&[]).is_none());
-        // A peer that knows only one of two common secrets cannot prove itself to a node that has
-        // both.
+        // Knowing only one of two shared secrets is not enough to produce a valid proof.
         assert_ne!(proof(&[1, 2], &[1, 2]), proof(&[1], &[1]));
         assert_ne!(proof(&[1, 2], &[1, 2]), proof(&[2], &[2]));
         let proof = proof(&[1, 2], &[2, 1]).unwrap();

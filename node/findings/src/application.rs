@@ -1,5 +1,4 @@
-//! Decides whether logouts hold in an application that stores its sessions in Curfew, and chooses
-//! the one fix to suggest if they may not.
+//! Checks whether an application's logouts can be undone, and suggests a fix if so.
 
 use super::check::{Check, Finding};
 use super::words::shell_word;
@@ -10,7 +9,7 @@ use std::time::Duration;
 
 const REPLACE_REMEMBER_ME: &str = "Replace the remember-me cookie with a long-lived session. In Spring, use `SpringSessionRememberMeServices`";
 
-/// An application's late-save settings, and what it has been seen to do.
+/// An application's late-save settings and observed behavior.
 pub struct LogoutEvidence<'a> {
     name: &'a str,
     store: Arc<ApplicationStore>,
@@ -28,7 +27,7 @@ impl<'a> LogoutEvidence<'a> {
         }
     }
 
-    /// Whether the same key can hold a login again, so that a late save can pass for a new login.
+    /// Whether keys are reused across logins, which makes a late save look like a new login.
     fn reuses_keys(&self) -> bool {
         let behavior = self.store.behavior;
         let is_observed = self.counts.with_reusable_key > 0
@@ -43,7 +42,7 @@ impl<'a> LogoutEvidence<'a> {
         self.has_users && self.reuses_keys() && self.store.quarantine_ms == 0
     }
 
-    /// Whether nothing suggests that `--new-key-at-login` would lock browsers out.
+    /// Whether `--new-key-at-login` appears safe to enable without locking browsers out.
     fn may_issue_new_keys(&self) -> bool {
         let behavior = self.store.behavior;
         self.store.new_key_at_login.is_none()
@@ -57,7 +56,7 @@ impl<'a> LogoutEvidence<'a> {
             && self.counts.with_new_key == self.counts.with_reusable_key
     }
 
-    /// Returns `None` if no user is visible, which another finding reports.
+    /// Returns `None` if no users are detected; a separate finding covers that case.
     pub fn verdict(&self) -> Option<Finding> {
         let name = self.name;
         let (check, title, effect, fix) = if let Some(fix) = self.fix_for_returned() {
@@ -133,7 +132,7 @@ impl<'a> LogoutEvidence<'a> {
             .steps(stricter)
     }
 
-    /// The next step if active logins have reappeared. Each step is suggested only until it is taken.
+    /// Returns the next untried fix if ended logins have reappeared.
     pub fn fix_for_returned(&self) -> Option<String> {
         const REVOKE: &str = "revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins";
         let is_protected =
@@ -194,8 +193,7 @@ impl<'a> LogoutEvidence<'a> {
     }
 }
 
-/// The verdict for an application that has never stored a session through the Redis-compatible
-/// endpoint.
+/// Checks an application that has never stored a session through the Redis-compatible endpoint.
 pub fn without_stored_sessions(state: &State, name: &str) -> Finding {
     if state.records_of_application(name).sessions > 0 {
         let title = format!(

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// The maximum age of a backup, in milliseconds. Matches the `CurfewBackupMissing` alert.
 const AGE_MAX_MS: u64 = 25 * 3_600_000;
-/// A backup on a longer schedule may be 5 % late: the milliseconds for each second of the schedule.
+/// The allowed backup age per second of the schedule interval, including a 5% margin.
 const TIMEOUT_MS: u64 = 1_050;
 /// The maximum lag of the archive, in milliseconds. Its head normally advances every 4 seconds.
 const LAG_MAX_MS: u64 = 15_000;
@@ -21,7 +21,7 @@ pub(super) struct Backups<'a> {
 }
 
 impl Backups<'_> {
-    /// The scheduled backups that were not made.
+    /// Reports failed or overdue backups and archive problems.
     pub(super) fn troubles(&self, has_details: bool) -> Vec<Finding> {
         let failed = self.members.iter().filter_map(|member| {
             let (id, backups) = (member.node_id, member.backups.as_ref()?);
@@ -56,7 +56,7 @@ impl Backups<'_> {
         failed.chain(late).chain(archives).collect()
     }
 
-    /// The backups of other clusters in any member's destination.
+    /// Reports backups from other clusters in any member's destination.
     pub(super) fn foreign(&self) -> Option<Finding> {
         let reports = self
             .members
@@ -77,7 +77,7 @@ impl Backups<'_> {
         })
     }
 
-    /// A stale member is expected to lag, and another finding reports the cause.
+    /// Ignores lag on a stale member, because another finding reports the cause.
     fn archive(&self, member: &MemberStatus, has_details: bool) -> Vec<Finding> {
         let Some(archive) = member
             .health
@@ -132,7 +132,7 @@ impl Backups<'_> {
         problem.into_iter().chain(gap).collect()
     }
 
-    /// Whether the cluster has backups at all.
+    /// Reports whether the cluster has a recent or scheduled backup.
     pub(super) fn provision(&self) -> Option<Finding> {
         if let Some(at) = self.newest().filter(|at| !self.is_old(*at)) {
             return Some(

@@ -6,14 +6,12 @@ use curfew_connection::certificate::EXPIRES_SOON_MS;
 use curfew_model::domain::{NodeId, Timestamp, Validity};
 use std::collections::BTreeMap;
 
-/// Warnings begin only in this last part of the lifetime. A certificate that renews itself has been
-/// replaced by then, however short its life is.
+/// Warn only in the last quarter of a certificate's lifetime. Automatic renewal happens before
+/// then, even for short-lived certificates.
 const LAST_PART: u64 = 4;
-/// The listener that applications do not use.
 const FOR_OPERATORS: &str = "admin";
 const WHEN_ISSUED: &str = "the node issues one once its cluster has a leader and a CA";
 
-/// Why clients refuse a certificate, or will soon.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Doubt {
     Missing,
@@ -37,8 +35,7 @@ fn doubt(validity: Option<Validity>, now: Timestamp) -> Option<Doubt> {
     }
 }
 
-/// Why a node with these certificates is not ready; `None` if none for applications is missing or has
-/// expired.
+/// Returns an error message if an application-facing certificate is missing or expired.
 pub fn why_unusable(
     certificates: &BTreeMap<String, Option<Validity>>,
     now: Timestamp,
@@ -55,7 +52,7 @@ pub fn why_unusable(
         })
 }
 
-/// Listeners often share a certificate, and then get one finding.
+/// Listeners with the same problem get one finding, because they often share a certificate.
 pub(super) fn check_certificates(
     id: NodeId,
     certificates: &BTreeMap<String, Option<Validity>>,

@@ -38,8 +38,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// The step that a finding contains when the quorum depends on every remaining voter. The CLI
-    /// recognizes it in responses from other releases, so the text must not change.
+    /// The remedy step added when quorum depends on every remaining voter. The CLI matches this
+    /// text across releases, so it must not change.
     pub const NO_RESTART: &str = "Don't restart any other node in the meantime.";
 
     /// Whether the finding reports that restarting a voter would cost the cluster its quorum.
@@ -68,23 +68,19 @@ impl Finding {
 
 macro_rules! checks {
     ($( $variant:ident $name:literal $level:ident; )+) => {
-        /// What a finding is about.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Check {
             $( #[doc = $name] $variant ),+
         }
 
         impl Check {
-            /// All checks.
             pub const ALL: &[Self] = &[$( Self::$variant ),+];
 
-            /// The name in a finding.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $( Self::$variant => $name ),+ }
             }
 
-            /// The level of its findings.
             #[must_use]
             pub fn level(self) -> Level {
                 match self { $( Self::$variant => Level::$level ),+ }
@@ -94,7 +90,7 @@ macro_rules! checks {
 }
 
 checks! {
-    // The verdict on the cluster.
+    // Cluster health.
     Healthy "healthy" Ok;
     OtherClusterRuns "other_cluster_runs" Failure;
     NotFormed "not_formed" Failure;
@@ -133,7 +129,7 @@ checks! {
     SignalsStopped "signals_stopped" Warning;
     HandshakesFailing "handshakes_failing" Warning;
     WebhookFailing "webhook_failing" Warning;
-    // What production needs.
+    // Production readiness.
     FewVoters "few_voters" Warning;
     IssuerAtOneNode "issuer_at_one_node" Warning;
     ServiceMissing "service_missing" Warning;
@@ -156,7 +152,7 @@ checks! {
     FieldUnmatched "field_unmatched" Warning;
     IdTokenUnlinked "id_token_unlinked" Warning;
     ProviderLogouts "provider_logouts" Ok;
-    // What `curfew doctor` sees from its machine.
+    // Local checks run by `curfew doctor`.
     SettingWrong "setting_wrong" Failure;
     SettingDoubtful "setting_doubtful" Warning;
     AddressWorks "address_works" Ok;
@@ -186,7 +182,7 @@ checks! {
 }
 
 impl Check {
-    /// A finding of this check, still without a remedy.
+    /// Creates a finding with no remedy steps.
     #[must_use]
     pub fn found(self, title: impl Into<String>, effect: impl Into<String>) -> Finding {
         let title = title.into();

@@ -8,16 +8,15 @@ use super::words::{SEE_STATUS, count, nodes_with, since};
 use curfew_consensus::raft::{ClusterStatus, MemberHealth, MemberStatus};
 use curfew_model::domain::{NodeId, NodeTiming, Timestamp};
 
-/// With fewer voters, no node may fail.
+/// The minimum needed to tolerate a node failure.
 const VOTERS_MIN: usize = 3;
-/// How long before the loss of quorum a backup may end and still be recommended, in milliseconds.
+/// Recommend a restore only if the backup was at most this far behind when quorum was lost.
 const RESTORE_LOSS_MAX_MS: u64 = 60_000;
 const ONE_ADDRESS: &str = " However, an application that connects only to the Redis-compatible endpoint of a failed node can't access its sessions. Configure it to use the Sentinels.";
 
-/// What the checks of a cluster look at.
 pub struct CheckedCluster<'a> {
     pub status: &'a ClusterStatus,
-    /// Why this node has stopped serving. It then knows nothing about the members.
+    /// Set if this node has stopped serving, in which case member status is unavailable.
     pub stopped: Option<&'a str>,
     /// This node's description of another cluster that it has seen.
     pub other_cluster: Option<String>,
@@ -26,18 +25,18 @@ pub struct CheckedCluster<'a> {
     /// Whether findings may include peer addresses and the messages reported by members, which
     /// mention files and cluster secrets.
     pub has_details: bool,
-    /// The application whose refusals a caller without details sees.
+    /// Without `has_details`, only this application's rejections are shown.
     pub application: Option<&'a str>,
     /// The findings about providers and webhooks.
     pub logouts: Vec<Finding>,
-    /// Whether an application keeps sessions by the Redis protocol.
+    /// Whether any application uses the Redis-compatible endpoint for sessions.
     pub has_stored_sessions: bool,
-    /// How many more logins fit below `sessions_max`, if they are few.
+    /// The number of logins left before `sessions_max`. Set only near the limit.
     pub last_places_for_logins: Option<u64>,
 }
 
 impl CheckedCluster<'_> {
-    /// What is wrong, the worst first; or else the one finding `healthy`.
+    /// Returns all problems, most severe first, or a single `healthy` finding.
     pub fn verdict(&self) -> Vec<Finding> {
         if self.status.cluster_id.is_none() {
             return vec![self.not_formed()];
@@ -81,7 +80,7 @@ impl CheckedCluster<'_> {
         findings
     }
 
-    /// What production needs. A cluster for a trial is healthy without it.
+    /// Checks production requirements, which don't affect the cluster's health.
     pub fn provisions(&self) -> Vec<Finding> {
         if self.status.cluster_id.is_none() || self.stopped.is_some() {
             return Vec::new();
@@ -177,9 +176,10 @@ impl CheckedCluster<'_> {
             return [Some(self.no_majority()), None];
         }
         match self.status.leader.and(self.status.failure_tolerance) {
-            // A leader that does not know the time is not named. Each member reports that cause.
+            // The status omits a leader whose clock is unconfirmed. Each member reports that
+            // separately.
             None if self.status.members.iter().any(lacks_the_time) => [None, None],
-            // Neither is a disputed leader.
+            // It also omits a leader whose state is disputed.
             None if self.status.members.iter().any(is_disputed) => [None, None],
             None => [Some(self.no_leader()), None],
             Some(spare) => [self.down(spare), self.behind()],
@@ -221,7 +221,7 @@ impl CheckedCluster<'_> {
             .is_some_and(|(lost_at, until)| lost_at.ms_since(until) <= RESTORE_LOSS_MAX_MS)
     }
 
-    /// Nodes that refuse each other look silent. Then neither a restart nor a recovery is the remedy.
+    /// Peers that reject each other appear unreachable, but restarting or recovering won't help.
     fn own_refusals(&self) -> Option<String> {
         let id = self.status.node_id;
         let own = self.status.members.iter().find(|it| it.node_id == id)?;
@@ -279,7 +279,7 @@ impl CheckedCluster<'_> {
         Some(finding.steps(no_restart))
     }
 
-    /// A step for each member that does not answer.
+    /// Returns a remedy step for each unreachable member.
     fn restarts(&self) -> impl Iterator<Item = String> {
         let silent = self.status.members.iter().filter(|it| !answers(it));
         silent.map(|member| {
@@ -311,7 +311,7 @@ impl CheckedCluster<'_> {
         })
     }
 
-    /// The leadership moves to a voter with space, so one such voter is enough.
+    /// One voter with free space is enough, because leadership transfers to it.
     fn are_all_disks_full(&self) -> bool {
         let is_full =
             |it: &MemberStatus| it.health.iter().any(|it| it.failing.contains_key("disk"));
@@ -409,7 +409,7 @@ impl CheckedCluster<'_> {
         health.failing.iter().filter_map(finding).collect()
     }
 
-    /// A step for the members that disable other tasks than those in `disabled`, or none.
+    /// Returns a remedy step if any member has a different set of disabled tasks.
     fn other_tasks(&self, disabled: &String) -> Option<String> {
         let differs = |health: &MemberHealth| health.failing.get("tasks") != Some(disabled);
         let ids = self.ids(|it| it.health.as_ref().is_some_and(differs));
@@ -420,7 +420,7 @@ impl CheckedCluster<'_> {
     }
 
     fn upgrade_unfinished(&self) -> Option<Finding> {
-        // The list also has the members that this node has never heard.
+        // The list also includes members that have never responded.
         let earlier = &self.status.earlier_releases;
         let ids = self.ids(|it| it.fresh.is_some() && earlier.contains(&it.node_id));
         (!ids.is_empty()).then(|| {
@@ -538,7 +538,6 @@ fn few_places(places: u64) -> Finding {
     )
 }
 
-/// Why this condition of the member does not hold.
 fn failure<'a>(member: &'a MemberStatus, condition: &str) -> Option<&'a String> {
     member.health.as_ref()?.failing.get(condition)
 }

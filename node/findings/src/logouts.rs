@@ -1,5 +1,4 @@
-//! Findings about identity providers and webhooks, which detect logouts that are not being received
-//! or delivered.
+//! Detects logouts that aren't received from identity providers or delivered to webhooks.
 
 use super::check::{Check, Finding};
 use super::words::{SEE_STATUS, count};
@@ -11,20 +10,19 @@ use curfew_service::provider::link::UnlinkedToken;
 use curfew_state::{AddedProvider, State};
 use std::collections::BTreeSet;
 
-/// The most findings about providers. `curfew providers list` has all providers.
+/// Limits the output. `curfew providers list` shows every provider.
 const PROVIDER_FINDINGS_MAX: usize = 20;
-/// For how long a logout without effect, or a failed handshake, is reported.
+/// How long an unmatched logout or a failed handshake is reported.
 const REPORTED_MS: u64 = 24 * 3_600_000;
 const STAYS_IN: &str = "A user who logs out at the provider may stay logged in.";
 
-/// What the checks of providers and webhooks look at.
 pub struct CheckedLogouts<'a> {
     pub state: &'a State,
     pub members: &'a [MemberStatus],
     pub now: Timestamp,
     /// Whether the caller may see all providers and webhooks, and their errors.
     pub has_details: bool,
-    /// The application whose providers a caller without details sees.
+    /// Without `has_details`, only this application's providers are shown.
     pub application: Option<&'a str>,
 }
 
@@ -71,8 +69,8 @@ impl CheckedLogouts<'_> {
         Some(finding.step("Fix the error, then have the provider send another logout or signal."))
     }
 
-    /// A refusal that no accepted token of its kind has followed. The providers of an application share
-    /// their refusals.
+    /// Describes the latest rejection, unless a token of the same kind has been accepted since.
+    /// Rejections are tracked per application, not per provider.
     fn refused_token(&self, added: &AddedProvider) -> Option<String> {
         let application = &added.provider.application;
         let is_open = |refused: &&RefusedCommands| {
@@ -116,7 +114,7 @@ impl CheckedLogouts<'_> {
         })
     }
 
-    /// An application may also have logins with a password. So those alone prove nothing.
+    /// Unlinked logins alone don't indicate a problem, because they may be password logins.
     fn unlinked(&self, added: &AddedProvider) -> Option<Finding> {
         let provider = &added.provider;
         let (name, application) = (&provider.name, &provider.application);
@@ -158,7 +156,7 @@ impl CheckedLogouts<'_> {
             .or(self.state.issuer())
             .filter(|_| self.members.len() > 1)?;
         let addresses = self.members.iter().map(|it| (it.node_id, &*it.api));
-        // In place of a loopback issuer, the printed URL has the address of a node.
+        // For a loopback issuer, the printed URL uses a node's address instead.
         let is_replaced = named.is_none() && authority(url).is_some_and(|it| is_loopback(&it));
         (is_replaced || only_node_at(url, addresses).is_some()).then(|| {
             let title = format!("The logout URL of `{}` points to a single node", added.provider.name);
@@ -171,7 +169,8 @@ impl CheckedLogouts<'_> {
         })
     }
 
-    /// The node cannot tell who has called. So the finding ends when each provider has got through since.
+    /// A failed handshake doesn't identify the client, so the finding clears once every provider
+    /// has connected successfully.
     fn handshakes(&self, providers: &[&AddedProvider]) -> Option<Finding> {
         let worked_at = |it: &&AddedProvider| {
             let succeeded_at = it.attempts.succeeded_at.filter(|_| !it.awaits_logout());
@@ -194,7 +193,8 @@ impl CheckedLogouts<'_> {
     }
 }
 
-/// The one member that has the host and the port of a URL. Behind a balancer, several have them, or none.
+/// Returns the member with the URL's host and port, if exactly one matches. A load balancer's URL
+/// matches several or none.
 pub fn only_node_at<'a>(
     url: &str,
     members: impl Iterator<Item = (NodeId, &'a str)>,
@@ -207,7 +207,7 @@ pub fn only_node_at<'a>(
         .map(|(id, _)| id)
 }
 
-/// `HOST:PORT`
+/// Returns the URL's `host:port`.
 fn authority(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let place = rest.split('/').next()?;
@@ -250,8 +250,8 @@ fn signals_stopped(added: &AddedProvider) -> Option<Finding> {
     })
 }
 
-/// The command that links these tokens. For an existing provider, it contains a placeholder for the
-/// provider's current options.
+/// Returns the command that links such tokens to a provider, with a placeholder for any existing
+/// options.
 pub fn linking_command(state: &State, application: &str, token: &UnlinkedToken) -> String {
     let UnlinkedToken {
         issuer,

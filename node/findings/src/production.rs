@@ -5,16 +5,16 @@ use super::words::{SET_BACKUP, nodes_with};
 use curfew_consensus::raft::{MemberStatus, ProductionReadiness};
 use curfew_model::domain::NodeId;
 
-/// The formula of docs/run/hardware.md: what a node needs besides twice its rows, and for each session.
+/// Fixed and per-session memory overhead, from the formula in docs/run/hardware.md.
 const BASE_BYTES: u64 = 350_000_000;
 const INDEX_BYTES: u64 = 400;
-/// The share of the memory that a proposed limit uses. The rest is for the system, and for larger sessions.
+/// The share of memory that a proposed limit uses, leaving headroom for the OS and larger sessions.
 const PROPOSED_PERCENT: u64 = 80;
 
 pub struct Production<'a> {
     pub members: &'a [MemberStatus],
     pub sessions_max: u64,
-    /// How many bytes the sessions would have at a limit.
+    /// Estimates the total session size for a given session limit.
     pub session_bytes: &'a dyn Fn(u64) -> u64,
 }
 
@@ -31,7 +31,7 @@ impl Production<'_> {
         found.into_iter().flatten().collect()
     }
 
-    /// The finding for a cluster that lacks nothing, if all members have said so.
+    /// Returns the `production_ready` finding if every member has reported its readiness.
     pub fn ready(&self) -> Option<Finding> {
         let title = "The cluster is ready for production: it has three voters, supervised nodes, enough memory, and a verified backup that preserves sessions";
         (self.provisions().count() == self.members.len())
@@ -114,7 +114,7 @@ impl Production<'_> {
         2 * (self.session_bytes)(sessions) + INDEX_BYTES * sessions + BASE_BYTES
     }
 
-    /// The highest round limit that fits.
+    /// Returns the highest round session limit that fits in `memory`.
     fn limit_for(&self, memory: u64) -> Option<u64> {
         let round =
             (2..7).flat_map(|zeros| (10..100).map(move |digits| digits * 10_u64.pow(zeros)));
@@ -140,7 +140,7 @@ impl Production<'_> {
         members.filter_map(|it| Some((it.node_id, it.health.as_ref()?.provision.as_ref()?)))
     }
 
-    /// `None` if there is no such member.
+    /// Returns `None` if no member matches.
     fn ids(&self, is_meant: impl Fn(&ProductionReadiness) -> bool) -> Option<Vec<NodeId>> {
         let meant = self.provisions().filter(|(_, it)| is_meant(it));
         Some(meant.map(|(id, _)| id).collect::<Vec<_>>()).filter(|ids| !ids.is_empty())

@@ -7,13 +7,12 @@ use curfew_consensus::raft::MemberStatus;
 use curfew_model::domain::{RefusalKind, RefusedCommands};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The recent rejections on all members that respond.
 pub fn rejected(members: &[MemberStatus]) -> impl Iterator<Item = &RefusedCommands> {
     let healths = members.iter().filter_map(|member| member.health.as_ref());
     healths.flat_map(|health| &health.refused)
 }
 
-/// One finding for each application and kind of rejection.
+/// Returns one finding per application and rejection kind.
 pub(super) fn refusals(members: &[MemberStatus], is_shown: impl Fn(&str) -> bool) -> Vec<Finding> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for refused in rejected(members).filter(|refused| is_shown(&refused.application)) {
@@ -54,7 +53,7 @@ fn finding(group: &[&RefusedCommands]) -> Option<Finding> {
             let title = format!("`{name}` restored an ended session from its database at {}", last.last_at);
             return Some(copied_sessions(name, title));
         }
-        // The findings about providers have these.
+        // The provider checks report these.
         RefusalKind::Logout | RefusalKind::Signal => return None,
         RefusalKind::Right => (
             "that the API key does not permit",

@@ -36,7 +36,7 @@ fn member(node_id: u64) -> MemberStatus {
     }
 }
 
-/// Three healthy nodes, as node 1 sees them, after a change.
+/// Returns node 1's view of a healthy cluster, modified by `change`.
 fn three(change: impl FnOnce(&mut ClusterStatus)) -> ClusterStatus {
     let mut status = ClusterStatus {
         cluster_id: Some(ClusterId(7)),
@@ -95,7 +95,7 @@ fn verdict(change: impl FnOnce(&mut ClusterStatus)) -> Vec<Finding> {
     checked_cluster(&three(change)).verdict()
 }
 
-/// Also checks that each finding has its remedy.
+/// Returns the finding names, and asserts that every problem has a remedy.
 fn names(findings: &[Finding]) -> Vec<&str> {
     for finding in findings {
         assert_eq!(

@@ -10,7 +10,7 @@ pub(super) const SET_BACKUP: &str = "On each node's machine, run `sudo curfew se
     --backup DESTINATION`, where DESTINATION is a directory on another disk or machine, or \
     `s3://bucket/prefix`. Without systemd, set `backup.directory`.";
 
-/// "2, 3 and 5".
+/// Formats a list, such as "2, 3 and 5".
 pub(super) fn listed(parts: &[impl Display]) -> String {
     let parts: Vec<_> = parts.iter().map(ToString::to_string).collect();
     match parts.split_last() {
@@ -19,12 +19,12 @@ pub(super) fn listed(parts: &[impl Display]) -> String {
     }
 }
 
-/// "1 node", "3 nodes".
+/// Formats a count, such as "1 node" or "3 nodes".
 pub(super) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
-/// "Node 3 is", "Nodes 2 and 3 are", with the verb in its two forms.
+/// Formats a subject and verb, such as "Node 3 is" or "Nodes 2 and 3 are".
 pub(super) fn nodes_with(ids: &[impl Display], one: &str, several: &str) -> String {
     match ids {
         [id] => format!("Node {id} {one}"),
@@ -32,12 +32,11 @@ pub(super) fn nodes_with(ids: &[impl Display], one: &str, several: &str) -> Stri
     }
 }
 
-/// " since" and the moment, if that is known.
 pub(super) fn since(moment: Option<Timestamp>) -> String {
     moment.map_or_else(String::new, |at| format!(" since {at}"))
 }
 
-/// Quotes text for a shell, unless it needs no quotes.
+/// Quotes text for a shell if necessary.
 #[must_use]
 pub fn shell_word(text: &str) -> String {
     match text

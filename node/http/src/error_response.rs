@@ -18,24 +18,24 @@ const RETRY_AFTER_SECONDS: u64 = 1;
 /// The response header with the error code, for proxies that cannot read a body.
 pub const CURFEW_ERROR: &str = "curfew-error";
 
-/// The kind of client that gets an error.
+/// The kind of client that receives an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ErrorRecipient {
-    /// An API client. It gets a problem document.
+    /// An API client, which receives a problem document.
     Caller,
-    /// The same, but the request has a user's session token in place of an API key.
+    /// An API client that sent a user's session token instead of an API key.
     User,
-    /// An OAuth client. It gets the errors of RFC 6749, section 5.2.
+    /// An OAuth client, which expects the format of RFC 6749, section 5.2.
     OAuth {
-        /// Whether it has sent its API key as a bearer token.
+        /// Whether the API key was sent as a bearer token.
         by_bearer: bool,
     },
-    /// A login provider. It gets the errors of back-channel logout and of RFC 8935 in one object.
+    /// An identity provider. The error combines the back-channel logout and RFC 8935 formats.
     Provider,
     /// A reverse proxy that uses forward-auth. It receives 401 if the user must log in, and
-    /// `unavailable` otherwise.
+    /// `unavailable_status` otherwise.
     Proxy {
-        /// 403, or 503 if the proxy asks for that.
+        /// 403 by default, or 503 if the proxy requests it.
         unavailable: u16,
     },
 }
@@ -58,13 +58,13 @@ pub(crate) struct ProviderError<'a> {
     description: &'a str,
 }
 
-/// The HTTP response for an API client.
+/// Builds the error response for an API client.
 #[must_use]
 pub fn problem_response(problem: &Problem, request_id: &str) -> HttpResponse {
     response_for(problem, ErrorRecipient::Caller, request_id)
 }
 
-/// The HTTP response for this kind of client.
+/// Builds the error response in the format that `recipient` expects.
 pub(crate) fn response_for(
     problem: &Problem,
     reader: ErrorRecipient,
@@ -105,7 +105,7 @@ pub(crate) fn response_for(
         answer.insert_header((ALLOW, allow));
     }
     if matches!(problem.kind(), Kind::BodyTooLarge | Kind::BodyTimeout) {
-        // The rest of the body is not read, so the connection cannot be used again.
+        // The rest of the body is unread, so the connection can't be reused.
         answer.force_close();
     }
     let body = if is_oauth {
@@ -116,9 +116,9 @@ pub(crate) fn response_for(
     answer.body(body)
 }
 
-/// The value of `WWW-Authenticate`, which every 401 response must include. `Bearer` refers to the
-/// credential in `Authorization`: the user's credential for forward-auth and device routes, and the
-/// API key otherwise. An OAuth client receives the scheme that it used (RFC 6749, section 5.2).
+/// Builds the `WWW-Authenticate` value, which every 401 response must include. `Bearer` refers to
+/// the credential in `Authorization`: the user's credential for forward-auth and device routes, and
+/// the API key otherwise. An OAuth client receives the scheme that it used (RFC 6749, section 5.2).
 fn challenge(problem: &Problem, reader: ErrorRecipient) -> Option<HeaderValue> {
     let is_proxy = matches!(reader, ErrorRecipient::Proxy { .. });
     let invalid = |scheme: &str| {
@@ -131,7 +131,7 @@ fn challenge(problem: &Problem, reader: ErrorRecipient) -> Option<HeaderValue> {
         (Some(RefusedBy::Factors(wanted)), _) => {
             format!("{REALM}, error=\"insufficient_user_authentication\"{wanted}")
         }
-        // A scope without a known name has a description with spaces.
+        // An unknown scope has a description instead of a name, which is not valid in `scope`.
         (Some(RefusedBy::Scope(scope)), _) if scope.contains(' ') => {
             format!("{REALM}, error=\"insufficient_scope\"")
         }
@@ -156,7 +156,7 @@ fn challenge(problem: &Problem, reader: ErrorRecipient) -> Option<HeaderValue> {
     HeaderValue::from_str(&text).ok()
 }
 
-/// Whether the user must log in. A login does not help if the proxy or the node is at fault.
+/// Returns whether the user must log in. That doesn't help if the proxy or the node is at fault.
 fn is_of_user(problem: &Problem) -> bool {
     let is_of_proxy = matches!(problem.kind(), Kind::ApiKeyMissing | Kind::ApiKeyInvalid);
     problem.kind() == Kind::InvalidRequest || (problem.kind().status() == 401 && !is_of_proxy)

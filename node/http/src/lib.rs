@@ -2,7 +2,7 @@
 //!
 //! The listeners parse requests strictly, call the session service, and convert its results to
 //! responses. The only state that they keep between requests is a response cache
-//! (`request/kept_responses.rs`).
+//! (`request/response_cache.rs`).
 
 #![forbid(unsafe_code)]
 
@@ -29,13 +29,13 @@ pub use routes::admin::policy::{AlgName, Exchange, LimitName, NamedSettings};
 pub use routes::table::ROUTES;
 pub use starting::StartProgress;
 
-// A scheduled backup is made like one that is requested.
+// Shared with scheduled backups.
 pub use routes::admin::backup::{begin_backup, note_backup};
 
-// The page of the demo shows the same programs as the console.
+// The demo page reuses the console's `programs.js`.
 pub use routes::console::page::console_file;
 
-// The sidecar gives the same responses.
+// Shared with the sidecar, which returns the same responses.
 pub use format::query::Query;
 pub use request::body::object_of;
 pub use request::enter::{RequestIds, asks_for_upgrade, seal};

@@ -25,16 +25,16 @@ use std::net::TcpListener;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 
-/// The metadata that clients look for with the path of the issuer at the end.
+/// Metadata paths to which clients append the issuer's path.
 const METADATA: [&str; 2] = [
     "/.well-known/oauth-authorization-server",
     "/.well-known/openid-configuration",
 ];
 
-/// Threads of the `admin` listener. Only operators, their tools and Prometheus use it.
+/// One thread is enough, because only operators and Prometheus use the `admin` listener.
 const ADMIN_WORKERS: usize = 1;
 
-/// What the listeners of a starting node need.
+/// The dependencies of [`HttpListeners::start`].
 pub struct ListenerDeps {
     /// The socket for applications. It is already bound, so that a port in use is reported before
     /// the node writes to disk.
@@ -47,17 +47,13 @@ pub struct ListenerDeps {
     pub admin_tls: Option<ListenerTls>,
     /// The current certificates of all the node's listeners, for status reports.
     pub shown: ShownCertificates,
-    /// How many connections each listener may have.
     pub shares: Shares,
-    /// The settings.
     pub settings: HttpSettings,
-    /// The boot clock.
     pub clock: Clock,
-    /// The source of the metrics.
     pub telemetry: Telemetry,
 }
 
-/// The listeners of a node. All clones control the same listeners.
+/// A cloneable handle to a node's listeners.
 #[derive(Clone)]
 pub struct HttpListeners {
     entrance: Arc<Entrance>,
@@ -65,7 +61,7 @@ pub struct HttpListeners {
     shown: Arc<ShownCertificates>,
 }
 
-/// What answers the requests: `starting` until the node is complete, then `node`.
+/// Sends requests to `startup` until the node has started, and then to `node`.
 struct Entrance {
     starting: Starting,
     node: OnceLock<Arc<ApiContext>>,
@@ -76,7 +72,7 @@ impl HttpListeners {
     /// node's startup progress. Must be called on an actix system.
     ///
     /// # Errors
-    /// When a socket cannot be listened on.
+    /// Fails if it can't listen on one of the sockets.
     pub fn start(deps: ListenerDeps) -> io::Result<Self> {
         let ListenerDeps {
             api,
@@ -126,14 +122,14 @@ impl HttpListeners {
         })
     }
 
-    /// Where the starting node reports its progress.
+    /// Returns the handle for reporting startup progress.
     #[must_use]
     pub fn progress(&self) -> StartProgress {
         self.entrance.starting.progress.clone()
     }
 
-    /// Serves the complete node from the next request on, also on connections that are open
-    /// already. Returns the session service, which the other protocols share.
+    /// Starts serving the full API, including on existing connections. Returns the session service,
+    /// which the other protocols share.
     pub fn open(&self, deps: ApiDeps) -> Arc<Service> {
         begin_metrics();
         let node = Arc::new(ApiContext::new(deps, self.shown.clone()));
@@ -148,15 +144,14 @@ impl HttpListeners {
         service
     }
 
-    /// Reports in `/readyz` that this node is about to stop, so that load balancers choose another
-    /// node. Requests are still answered.
+    /// Makes `/readyz` fail, so that load balancers choose another node. Requests are still served.
     pub fn drain(&self) {
         if let Some(node) = self.entrance.node.get() {
             node.drain();
         }
     }
 
-    /// Stops: ends the streams cleanly, takes no new connection, and gives running requests a few
+    /// Closes streams cleanly, stops accepting connections, and gives in-flight requests a few
     /// seconds to finish.
     pub async fn stop(&self) {
         self.drain();
@@ -169,14 +164,14 @@ impl HttpListeners {
         }
     }
 
-    /// Closes all at once, after a start that has failed.
+    /// Closes all connections immediately. Used when startup fails.
     pub async fn abort(&self) {
         futures::future::join_all(self.servers.iter().map(RunningServer::abort)).await;
     }
 }
 
-/// Lets the metrics begin at 0 that an alert watches: Prometheus sees no rise of a series that
-/// begins at 1.
+/// Initializes the counters that alerts depend on, because Prometheus can't detect an increase in a
+/// series that starts at 1.
 fn begin_metrics() {
     metrics::counter!(names::JWT_REJECTED_TOTAL, "reason" => "withdrawn_key").increment(0);
     metrics::counter!(names::AUDIT_DROPPED_TOTAL).increment(0);
@@ -197,7 +192,7 @@ fn listen(
 ) -> io::Result<RunningServer> {
     let entrance = entrance.clone();
     let routes = move |config: &mut ServiceConfig| {
-        // Each request clones this. Other threads do not share the counter of an `Rc`.
+        // Each request clones this, so a per-thread `Rc` avoids contention on the reference count.
         let entrance = Rc::new(entrance.clone());
         let of_issuer = entrance.clone();
         let other_uri = move |uri: &Uri| {
@@ -228,7 +223,7 @@ fn listen(
     )
 }
 
-/// The address without the path of the issuer; `None` if it does not have that path.
+/// Removes the issuer's path from `uri`. Returns `None` if `uri` doesn't contain it.
 fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
     let state = shared.cluster.view().read();
     let path = state
@@ -243,7 +238,7 @@ fn without_issuer(shared: &ApiContext, uri: &Uri) -> Option<Uri> {
     format!("{path}{query}").parse().ok()
 }
 
-/// The path of a URL, without the last slash; `None` if it has none.
+/// Returns a URL's path without trailing slashes, or `None` if it is empty.
 fn path_of(issuer: &str) -> Option<&str> {
     let (_, rest) = issuer.split_once("://")?;
     let path = rest[rest.find('/')?..].trim_end_matches('/');

@@ -11,8 +11,8 @@ use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use std::rc::Rc;
 
-/// Registers the paths of a listener. `answer` also gets the requests for unknown paths. Before
-/// that, `other_uri` may name another address for such a request, which is then routed once more.
+/// Registers a listener's paths. If no path matches, `rewrite_uri` may rewrite the request, which
+/// is then routed again. `handler` also receives requests that still don't match.
 pub(crate) fn register<Answer: Future<Output = HttpResponse> + 'static>(
     config: &mut ServiceConfig,
     (listener, is_local): (ListenerName, bool),
@@ -64,7 +64,7 @@ mod tests {
     use actix_web::App;
     use actix_web::test::{TestRequest, call_and_read_body, init_service};
 
-    /// Checks that each address reaches its pattern. Addresses may begin with `/issuer`.
+    /// Asserts that each URI is routed to its pattern. URIs may start with `/issuer`.
     async fn assert_routed(listener: ListenerName, table: &[(&str, &str)]) {
         let other_uri = |uri: &Uri| uri.path().strip_prefix("/issuer")?.parse().ok();
         let answer =

@@ -1,4 +1,4 @@
-//! Serves HTTP on the connections of a socket.
+//! The HTTP server that runs on each listening socket.
 
 use actix_http::{HttpService, KeepAlive, Protocol, Request};
 use actix_service::{Service as _, ServiceFactory, fn_factory, fn_service, map_config};
@@ -22,17 +22,17 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// How long the head of the first request may take to arrive.
+/// Timeout for receiving the headers of the first request.
 const HEAD_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a client may take to close its side of a finished connection.
 const DISCONNECT_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Answers HTTP requests on `workers` threads, with at most about `connections_max` connections.
-/// Each thread calls `routes` once, which registers services that [`answering`] has made. With
-/// `tls` the server speaks HTTPS. Must be called on an actix system.
+/// Starts an HTTP or HTTPS server on `workers` threads, limited to about `connections_max`
+/// connections. Each thread calls `routes` once to register services built with
+/// [`handler_service`]. Must be called on an actix system.
 ///
 /// # Errors
-/// When the socket cannot be listened on.
+/// Fails if it can't listen on the socket.
 pub fn start_http(
     name: &'static str,
     socket: TcpListener,
@@ -76,8 +76,8 @@ pub fn start_http(
     })
 }
 
-/// Answers the requests of every connection. `accept` returns the stream that carries the requests,
-/// or `None` if there is nothing to serve.
+/// Builds the service that handles each connection. `accept` returns the stream to read requests
+/// from, or `None` to drop the connection.
 fn serve_http<IO, Accept, Accepted>(
     routes: impl Fn(&mut ServiceConfig) + 'static,
     connections: Arc<Connections>,
@@ -92,12 +92,12 @@ where
     let app = App::new().configure(routes);
     let app = map_config::<_, _, Request, _, _>(app, |()| AppConfig::default());
     let http = HttpService::build()
-        // `connections.rs` closes idle connections, because the library's own limit ends with the
-        // first byte of a request's head.
+        // `connections.rs` closes idle connections, because actix's timeout stops at the first byte
+        // of a request.
         .keep_alive(KeepAlive::Os)
         .client_request_timeout(HEAD_WAIT_MAX)
         .client_disconnect_timeout(DISCONNECT_WAIT_MAX)
-        // At a stop, idle connections are closed at once, and the others with the end of their
+        // On shutdown, idle connections close immediately and active ones close after their
         // response.
         .graceful_shutdown_signal(move || stopping.stopped())
         .finish(app);
@@ -113,8 +113,8 @@ where
                 let (client, accepted) = (stream.peer_addr().ok(), accept(stream));
                 let (http, connections) = (http.clone(), connections.clone());
                 async move {
-                    // Without the box, each async function that passes this large future on would
-                    // reserve room for a copy of it, in every connection.
+                    // Box this large future. Otherwise, every async function that it passes through
+                    // would reserve space for a copy, per connection.
                     let connection = Box::pin(async {
                         if let Some(stream) = accepted.await {
                             let _ = http.call((stream, Protocol::Http1, client)).await;
@@ -128,8 +128,8 @@ where
     })
 }
 
-/// The service of a route. Until the response is there, the connection does not count as idle; if
-/// the response is a stream, until the stream ends.
+/// Wraps a handler in a service. The connection counts as active until the handler returns or, for
+/// a streaming response, until the stream ends.
 pub fn answering<Answer: Future<Output = HttpResponse> + 'static>(
     answer: impl Fn(HttpRequest, Payload) -> Answer + 'static,
 ) -> impl ServiceFactory<
@@ -142,7 +142,7 @@ pub fn answering<Answer: Future<Output = HttpResponse> + 'static>(
     let answer = Rc::new(answer);
     fn_service(move |request: ServiceRequest| {
         let answer = answer.clone();
-        // The large future of `answer` is made inside this one, so that it is not copied.
+        // Create the handler's large future inside this one to avoid copying it.
         async move {
             let in_request = InRequest::begin();
             let (request, payload) = request.into_parts();

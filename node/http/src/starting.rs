@@ -15,7 +15,7 @@ use curfew_telemetry::Telemetry;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The progress of a node's start. All clones share it.
+/// A shared handle to a node's startup progress.
 #[derive(Clone)]
 pub struct StartProgress(Arc<Mutex<Box<dyn fmt::Display + Send>>>);
 
@@ -24,7 +24,7 @@ impl StartProgress {
         Self(Arc::new(Mutex::new(Box::new("starting"))))
     }
 
-    /// Sets the current step. The text is made again for each response, so that a value may change.
+    /// Sets the current step. It is formatted for each response, so it can show live values.
     pub fn set(&self, step: impl fmt::Display + Send + 'static) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Box::new(step);
     }
@@ -36,7 +36,7 @@ impl fmt::Display for StartProgress {
     }
 }
 
-/// The facts from which the node answers requests before it is complete.
+/// Handles requests until the node has started.
 pub(crate) struct Starting {
     pub(crate) progress: StartProgress,
     pub(crate) clock: Clock,
@@ -45,7 +45,6 @@ pub(crate) struct Starting {
 }
 
 impl Starting {
-    /// Answers a request.
     pub(crate) fn answer(&self, path: &PathRoutes, request: &HttpRequest) -> HttpResponse {
         let started = self.clock.boot();
         let trace = RequestIds::read(request.headers());

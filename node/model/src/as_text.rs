@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::str::FromStr;
 
-/// A value that JSON holds as its text.
+/// Serializes the wrapped value with `Display` and deserializes it with `FromStr`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AsText<T>(pub T);
 

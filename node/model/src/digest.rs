@@ -60,7 +60,6 @@ impl Digest {
         self.sha256.take_if(|_| level >= FAST_DIGEST_LEVEL);
     }
 
-    /// Adds a row.
     pub fn add(&mut self, key: &[u8], value: &[u8]) {
         self.update(key, value, u64::wrapping_add);
     }
@@ -70,7 +69,6 @@ impl Digest {
         self.update(key, value, u64::wrapping_sub);
     }
 
-    /// Adds several rows.
     #[must_use]
     pub fn with_rows(
         mut self,
@@ -82,7 +80,7 @@ impl Digest {
         self
     }
 
-    /// The algorithm that [`Self::to_bytes`] uses.
+    /// Returns the algorithm that [`Self::to_bytes`] uses.
     #[must_use]
     pub fn algorithm(&self) -> DigestAlgorithm {
         match self.sha256 {
@@ -91,7 +89,7 @@ impl Digest {
         }
     }
 
-    /// The value that nodes compare.
+    /// Returns the digest in the form that nodes compare.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; 32] {
         let lanes = self.sha256.unwrap_or(self.xxh3).map(u64::to_be_bytes);

@@ -1,14 +1,16 @@
-//! Encodes a Redis hash as one value: a signature, followed by length-prefixed names and contents.
+//! Encodes a Redis hash as one value: a signature, followed by length-prefixed field names and
+//! values.
 
 use std::collections::BTreeMap;
 
-/// No framework's format begins with these bytes, and the listener rejects a string that does.
+/// The prefix that marks a value as a hash. No framework's session format begins with these bytes,
+/// and the Redis listener rejects any string that does.
 pub const SIGNATURE: &[u8] = b"\0\xffcurfew-hash\xff\x01";
 
-/// The contents of a hash's fields, by name.
+/// Maps a hash's field names to their values.
 pub type Fields<'a> = BTreeMap<&'a [u8], &'a [u8]>;
 
-/// Returns `None` if the value is not a hash or is damaged.
+/// Decodes a hash. Returns `None` if the value is not a hash or is corrupt.
 #[must_use]
 pub fn decode(value: &[u8]) -> Option<Fields<'_>> {
     let mut fields = Fields::new();
@@ -18,10 +20,10 @@ pub fn decode(value: &[u8]) -> Option<Fields<'_>> {
     Some(fields)
 }
 
-/// Returns the value to store. Equal hashes have equal values.
+/// Encodes a hash for storage. Equal hashes produce identical bytes.
 ///
 /// # Panics
-/// If a name or content is 4 GiB or larger, which no request can be.
+/// If a field name or value is 4 GiB or larger. The request size limit rules this out.
 #[must_use]
 pub fn encode(fields: &Fields<'_>) -> Vec<u8> {
     let mut value = SIGNATURE.to_vec();
@@ -33,7 +35,7 @@ pub fn encode(fields: &Fields<'_>) -> Vec<u8> {
     value
 }
 
-/// Calls `visit` with each name and its content. Returns `None` if the value is damaged or `visit`
+/// Calls `visit` with each field's name and value. Returns `None` if the hash is corrupt or `visit`
 /// returns `None`.
 pub fn for_each_field<'a>(
     value: &'a [u8],

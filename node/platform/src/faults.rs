@@ -10,29 +10,27 @@ use std::sync::OnceLock;
 
 static FAULTS: OnceLock<Faults> = OnceLock::new();
 
-/// The faults of this process.
+/// The faults injected into this process.
 #[derive(Debug)]
 pub struct Faults {
     /// The file that contains the offset of the wall clock.
     pub(crate) wall_offset_file: Option<PathBuf>,
-    /// Reaches these nodes at other addresses than the membership says.
+    /// Overrides the addresses of these peers.
     pub peer_addresses: BTreeMap<u64, String>,
     /// Limits the peer protocol to this version, as in an older release.
     pub protocol: Option<u32>,
-    /// The kinds of commands that panic when they are applied.
     panicking: Vec<String>,
-    /// The kinds of commands that cannot be decoded from the log.
     undecodable: Vec<String>,
 }
 
 impl Faults {
-    /// Whether a command of this kind panics when it is applied.
+    /// Returns whether applying a command of this kind should panic.
     #[must_use]
     pub fn panics_in(&self, kind: &str) -> bool {
         self.panicking.iter().any(|it| it == kind)
     }
 
-    /// Whether a log entry with a command of this kind cannot be decoded.
+    /// Returns whether decoding a command of this kind should fail.
     #[must_use]
     pub fn cannot_decode(&self, kind: &str) -> bool {
         self.undecodable.iter().any(|it| it == kind)
@@ -44,7 +42,7 @@ impl Faults {
 /// `CURFEW_FAULT_PANIC` (`Expire,Revoke`) and `CURFEW_FAULT_UNDECODABLE`.
 ///
 /// # Errors
-/// When a value is malformed, or the faults are enabled already.
+/// If a value is malformed or fault injection is already enabled.
 pub fn enable() -> Result<(), String> {
     let protocol = std::env::var("CURFEW_FAULT_PROTOCOL").ok();
     let protocol = protocol
@@ -65,7 +63,7 @@ pub fn enable() -> Result<(), String> {
         .map_err(|_| "the faults are enabled already".to_owned())
 }
 
-/// Lets this process reach each of these nodes at a port of this machine. Enables no other fault.
+/// Routes connections to each of the given nodes through a local port. Injects no other faults.
 pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
     FAULTS.get_or_init(|| Faults {
         wall_offset_file: None,
@@ -78,7 +76,7 @@ pub fn use_relays(ports: impl Iterator<Item = (u64, u16)>) {
     });
 }
 
-/// The faults of this process; `None` if they are not enabled.
+/// Returns the injected faults, or `None` if fault injection is disabled.
 pub fn enabled() -> Option<&'static Faults> {
     FAULTS.get()
 }

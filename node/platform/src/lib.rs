@@ -1,4 +1,4 @@
-//! What a node takes from the operating system: clocks, random bytes, and file descriptor limits.
+//! Operating system services: clocks, random bytes, and file descriptor limits.
 //!
 //! All other crates get time and randomness from here, so that tests and the simulator can replace
 //! them.

@@ -5,55 +5,47 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 const LOG_TARGET: &str = "curfew_base::open_files";
 
-/// Files that a node needs besides the connections that it accepts: the store, the fixed runtimes,
-/// and the connections to other nodes.
+/// File descriptors reserved for a node's store, fixed runtimes, and outgoing peer connections.
 const OF_A_NODE: usize = 92;
-/// Files that a verifier needs besides the connections that it accepts.
+/// File descriptors that a verifier needs in addition to its incoming connections.
 const OF_A_VERIFIER: usize = 64;
-/// Files that each thread of a listener or of the session actors needs.
 const PER_WORKER: usize = 4;
-/// The most threads of a listener, or of the session actors.
+/// The maximum number of worker threads for a listener or for the session actors.
 pub const WORKERS_MAX: u64 = 256;
-/// By default, there is at most one worker for this many files. So the threads of two listeners and
-/// of the actors take less than a tenth of the files.
+/// By default, each thread pool gets at most one worker per this many file descriptors, so that the
+/// three pools together use less than a tenth of the limit.
 const FILES_FOR_A_WORKER: u64 = 128;
-/// Every listener may have at least this many connections, however low the limit of open files is.
+/// The minimum connection limit per listener, regardless of the open file limit.
 const CONNECTIONS_MIN: usize = 16;
-/// The most connections from other nodes.
 const PEERS_MAX: usize = 512;
-/// The most connections of the `admin` listener: people, the CLI and Prometheus.
+/// The connection limit of the `admin` listener, which serves operators, the CLI, and Prometheus.
 const ADMIN_MAX: usize = 1_024;
 
-/// How many connections each listener of a node may have.
+/// The maximum number of connections for each listener.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shares {
-    /// The `api` listener.
     pub api: usize,
-    /// The `admin` listener.
     pub admin: usize,
-    /// The `peer` listener.
     pub peer: usize,
-    /// The `redis` listener; 0 if it is off.
+    /// 0 if the `redis` listener is disabled.
     pub redis: usize,
 }
 
-/// The threads whose number is a setting.
+/// The sizes of the configurable thread pools.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Workers {
-    /// Those of the `api` listener.
     pub api: usize,
-    /// Those of the `redis` listener; 0 if it is off.
+    /// 0 if the `redis` listener is disabled.
     pub redis: usize,
-    /// Those of the session actors.
     pub actors: usize,
 }
 
-/// The default number of threads of a listener, and of the session actors: one for each core that
-/// this process may use, as far as it has files for them.
+/// Returns the default thread pool size: one thread per available core, if the open file limit
+/// allows it.
 #[must_use]
 pub fn default_workers() -> u64 {
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    // The hard limit counts, because the process raises its own limit to it.
+    // Use the hard limit, because the process raises its soft limit to match.
     workers_for(
         cores,
         getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
@@ -65,7 +57,7 @@ fn workers_for(cores: u64, files: u64) -> u64 {
 }
 
 impl Shares {
-    /// Splits a limit of open files among the listeners. `api` and `redis` have equal shares.
+    /// Divides an open file limit among the listeners. `api` and `redis` get equal shares.
     #[must_use]
     pub fn divide(limit: usize, workers: Workers) -> Self {
         let (admin, peer) = (
@@ -87,7 +79,8 @@ impl Shares {
         }
     }
 
-    /// The shares for this process. Warns if its limit of open files is too low for them.
+    /// Computes the connection limits for this process. Logs a warning if its open file limit is
+    /// too low.
     #[must_use]
     pub fn now(workers: Workers) -> Self {
         let (limit, shares) = (limit(), Self::divide(limit(), workers));
@@ -106,7 +99,7 @@ impl Shares {
     }
 }
 
-/// How many connections a verifier with this many threads may have.
+/// Returns the connection limit for a verifier with the given number of worker threads.
 #[must_use]
 pub fn of_verifier(limit: usize, workers: usize) -> usize {
     limit
@@ -118,7 +111,7 @@ fn own_files(workers: Workers) -> usize {
     OF_A_NODE + PER_WORKER * (workers.api + workers.redis + workers.actors)
 }
 
-/// The current limit of open files.
+/// Returns the current open file limit.
 #[must_use]
 pub fn limit() -> usize {
     getrlimit(Resource::Nofile)
@@ -127,11 +120,11 @@ pub fn limit() -> usize {
         .unwrap_or(usize::MAX)
 }
 
-/// Raises the limit of open files as far as this process may. The default is often 1024.
+/// Raises the soft open file limit, which often defaults to 1024, to the hard limit.
 pub fn raise_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     let before = limit.current;
-    // On macOS the maximum may be infinite, and the call then refuses more than `OPEN_MAX`.
+    // On macOS the hard limit may be infinite, but `setrlimit` rejects values above `OPEN_MAX`.
     const OPEN_MAX: u64 = 10_240;
     limit.current = limit.maximum.or(before.map(|it| it.max(OPEN_MAX)));
     match setrlimit(Resource::Nofile, limit) {

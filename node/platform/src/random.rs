@@ -13,11 +13,10 @@ use std::cell::RefCell;
 #[cfg(curfew_simulation)]
 pub use rand::seed;
 
-/// `N` random bytes.
+/// Generates `N` random bytes.
 ///
 /// # Panics
-/// When the operating system gives no random bytes. Nothing in this process would be safe without
-/// them.
+/// If the operating system's RNG fails. The process cannot run securely without it.
 #[must_use]
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
@@ -25,43 +24,38 @@ pub fn bytes<const N: usize>() -> [u8; N] {
     bytes
 }
 
-/// The id of a new command.
 #[must_use]
 pub fn command_id() -> CommandId {
     CommandId(bytes())
 }
 
-/// The id of a new session.
 #[must_use]
 pub fn session_id() -> SessionId {
     SessionId(public_id())
 }
 
-/// The 256 bits of a new session token.
+/// Generates the 256 bits of a session token.
 #[must_use]
 pub fn token_bytes() -> [u8; 32] {
     bytes()
 }
 
-/// The id of a new API key.
 #[must_use]
 pub fn api_key_id() -> ApiKeyId {
     ApiKeyId(bytes())
 }
 
-/// The id of a new invitation.
 #[must_use]
 pub fn invitation_id() -> InvitationId {
     InvitationId(bytes())
 }
 
-/// The identity of a new data directory.
 #[must_use]
 pub fn store_uuid() -> StoreUuid {
     StoreUuid(bytes())
 }
 
-/// The identity of a new cluster; never zero.
+/// Generates a nonzero cluster ID.
 #[must_use]
 pub fn cluster_id() -> ClusterId {
     loop {
@@ -72,13 +66,13 @@ pub fn cluster_id() -> ClusterId {
     }
 }
 
-/// A nonce for a request whose response must repeat it: 16 bytes, base64url.
+/// Generates a 16-byte, base64url-encoded nonce for a response to echo.
 #[must_use]
 pub fn nonce() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<16>())
 }
 
-/// An id for a request that has none: 16 bytes, base64url.
+/// Generates a 16-byte, base64url-encoded request ID.
 #[must_use]
 pub fn request_id() -> String {
     URL_SAFE_NO_PAD.encode(public_id())
@@ -90,8 +84,8 @@ pub fn public_id() -> [u8; 16] {
     AHEAD.with_borrow_mut(Ahead::take)
 }
 
-/// Random bytes that were drawn in advance. Every request needs an id, and an id is not secret. One
-/// large draw costs little more than a small one.
+/// A buffer of pregenerated random bytes for non-secret IDs. Every request needs an ID, and one
+/// large RNG call costs little more than a small one.
 struct Ahead {
     bytes: [u8; 512],
     left: usize,
@@ -112,8 +106,8 @@ impl Ahead {
     }
 }
 
-/// The simulator's generator (SplitMix64). One seed gives the same bytes on every machine, so none of
-/// them is secret.
+/// The simulator's RNG (SplitMix64). It is deterministic for a given seed, so it is not suitable
+/// for secrets.
 #[cfg(curfew_simulation)]
 mod rand {
     use std::cell::Cell;
@@ -123,7 +117,7 @@ mod rand {
         static STATE: Cell<u64> = const { Cell::new(0) };
     }
 
-    /// Sets which bytes this thread draws.
+    /// Seeds this thread's RNG.
     pub fn seed(seed: u64) {
         STATE.set(seed);
         STATE.set(next());

@@ -8,22 +8,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// For how long a node may have heard no leader before clients should leave it, milliseconds. A
-/// command waits for 2 s, so a client that repeats it is sent to another node.
+/// How long a node can be without a leader before clients should fail over. This is below the 2 s
+/// command timeout, so that a retry goes to another node.
 const LEADERLESS_MAX_MS: u64 = 1_500;
-/// How much longer than a change of leader that time is at least, milliseconds.
+/// Added to the expected duration of a leader change.
 const MARGIN_MS: u64 = 500;
-/// For how long no connection must come before a node counts as deserted. A balancer sends new ones
-/// until its next health check.
+/// How long a node must receive no new connections to be considered drained. A load balancer keeps
+/// sending them until its next health check.
 const QUIET: Duration = Duration::from_millis(300);
 
-/// What the `redis` listener and the Sentinel share.
+/// State shared by the `redis` listener and the Sentinel.
 pub(crate) struct Availability {
     /// The advertised address of the `redis` listener.
     pub(crate) address: String,
     leaderless_max_ms: u64,
     is_stopping: AtomicBool,
-    /// How many connections there have been.
     connections: AtomicU64,
     /// Each open connection has a receiver.
     dismissals: watch::Sender<()>,
@@ -41,7 +40,7 @@ impl Availability {
         }
     }
 
-    /// Says why clients should use another node, if they should.
+    /// Returns an error if clients should use another node.
     pub(crate) fn check(&self, node: &Service) -> CommandResult<()> {
         if !self.has_leader(node) {
             Err(CommandError::new(
@@ -58,7 +57,6 @@ impl Availability {
         }
     }
 
-    /// Whether commands for sessions can work.
     pub(crate) fn has_leader(&self, node: &Service) -> bool {
         node.cluster.freshness().staleness_ms <= self.leaderless_max_ms
             && node.cluster.outage().is_none()
@@ -68,13 +66,13 @@ impl Availability {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Registers a connection. It must end when the receiver sees a change.
+    /// Registers a connection, which must close when the returned receiver is notified.
     pub(crate) fn connect(&self) -> watch::Receiver<()> {
         self.connections.fetch_add(1, Ordering::Relaxed);
         self.dismissals.subscribe()
     }
 
-    /// How many connections are open, and how many there have been.
+    /// Returns the numbers of open and total connections.
     pub(crate) fn connections(&self) -> (usize, u64) {
         (
             self.dismissals.receiver_count(),
@@ -87,7 +85,7 @@ impl Availability {
         self.dismissals.send_replace(());
     }
 
-    /// Waits until no connection is open, and none has come for a moment.
+    /// Waits until all connections have closed and none has arrived for [`QUIET_PERIOD`].
     pub(crate) async fn deserted(&self) {
         loop {
             self.dismissals.closed().await;
@@ -100,13 +98,13 @@ impl Availability {
     }
 }
 
-/// The host and the port of an advertised address. An IPv6 address loses its brackets, as in Redis.
+/// Splits an address into host and port. Strips the brackets from an IPv6 host, as Redis does.
 pub(crate) fn host_and_port(address: &str) -> (&str, &str) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host.trim_matches(['[', ']']), port)
 }
 
-/// Names the server at an address, in the form of Redis: 40 hexadecimal digits.
+/// Derives a Redis-style run ID (40 hex digits) from an address.
 pub(crate) fn run_id(address: &str) -> String {
     curfew_crypto::secret::hex(&curfew_crypto::tokens::hash_of_key(address.as_bytes()).0[..20])
 }

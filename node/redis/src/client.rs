@@ -25,12 +25,10 @@ use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The longest name of a command, bytes.
 const NAME_MAX_BYTES: usize = 24;
-/// Clients and monitors try these commands, and get by without them.
+/// Commands that clients and monitors probe for but don't require.
 const ONLY_TRIED: [&str; 4] = ["COMMANDLOG", "DELEX", "DELIFEQ", "SENTINEL"];
 
-/// One connection.
 pub(crate) struct ClientState {
     pub(crate) accepted: AcceptedClient,
     pub(crate) facts: ConnectionFacts,
@@ -41,13 +39,11 @@ pub(crate) struct ClientState {
     pub(crate) arrival: Arrival,
     transaction: Option<QueuedTransaction>,
     watched: WatchedKeys,
-    /// Whether the client has sent `QUIT`.
     pub(crate) has_quit: bool,
 }
 
-/// A command that was answered.
 pub(crate) struct AnsweredCommand {
-    /// The name in capital letters, or `other`.
+    /// The uppercase command name, or `other`.
     pub(crate) command: &'static str,
     pub(crate) reply: CommandReply,
     pub(crate) elapsed_us: u64,
@@ -55,7 +51,6 @@ pub(crate) struct AnsweredCommand {
 }
 
 impl AnsweredCommand {
-    /// Whether the command may or may not have been done.
     pub(crate) fn is_unknown(&self) -> bool {
         self.reply.as_ref().is_err_and(CommandError::is_unknown)
     }
@@ -80,35 +75,31 @@ impl ClientState {
         }
     }
 
-    /// The IP address of the client.
     pub(crate) fn address(&self) -> Option<IpAddr> {
         self.accepted.address.map(|it| it.ip().to_canonical())
     }
 
-    /// Whether the client has sent a valid API key.
     pub(crate) fn is_known(&self) -> bool {
         self.login.is_some()
     }
 
-    /// The holder of that API key.
     pub(crate) fn caller(&self) -> Option<&Caller> {
         self.login.as_ref().map(|login| &login.caller)
     }
 
-    /// How large the next request may be.
     pub(crate) fn limits(&self) -> RequestLimits {
         self.login
             .as_ref()
             .map_or(RequestLimits::WITHOUT_KEY, RedisLogin::limits)
     }
 
-    /// Finds the caller again, so that a revoked or expired API key ends at once. To be called for
-    /// each packet.
+    /// Call this after every socket read, so that a revoked or expired API key stops working
+    /// immediately.
     pub(crate) fn check_key(&mut self, node: &Service) {
         self.login = self.login.take().and_then(|login| login.again(node));
     }
 
-    /// The command of a request, if it can run at the same time as commands for other sessions.
+    /// Returns the request's command if it can run concurrently with commands on other keys.
     pub(crate) fn independent(&self, words: Words<'_>) -> Option<&'static RedisCommand> {
         let is_ready = self.is_known() && self.transaction.is_none() && words.refused().is_none();
         let mut capitals = [0; NAME_MAX_BYTES];
@@ -116,7 +107,7 @@ impl ClientState {
             .filter(|command| is_ready && command.is_for_one_session(words.len()))
     }
 
-    /// Runs commands whose order does not matter at the same time.
+    /// Runs independent commands concurrently.
     pub(crate) async fn answer_together(
         &self,
         node: &Arc<Service>,
@@ -127,7 +118,7 @@ impl ClientState {
             let audit = AuditNote::default();
             let run = async {
                 let mut store = self.store(node, &audit)?;
-                // The order of reads and writes says nothing about a connection that many users share.
+                // Read order is meaningless on a connection that many users share.
                 store.read.take_if(|_| waiting.len() > 1);
                 let words = one.words.words();
                 one.command
@@ -146,7 +137,6 @@ impl ClientState {
         answered
     }
 
-    /// Runs a command.
     pub(crate) async fn answer(
         &mut self,
         node: Option<&Arc<Service>>,
@@ -175,7 +165,7 @@ impl ClientState {
             "RESET" => ("RESET", self.reset()),
             "MULTI" => ("MULTI", self.begin()),
             "DISCARD" => ("DISCARD", self.discard()),
-            // Without the box, each command would copy the large future of a transaction.
+            // Box the transaction's large future to keep the future of every command small.
             "EXEC" => ("EXEC", Box::pin(self.exec(node, &audit)).await),
             "WATCH" => ("WATCH", self.watch(node, &audit, words).await),
             "UNWATCH" if self.transaction.is_none() => ("UNWATCH", self.unwatch()),
@@ -223,7 +213,6 @@ impl ClientState {
         queued.map(|()| Reply::Status("QUEUED"))
     }
 
-    /// The error for a request that exceeds a limit.
     fn too_large(&mut self, has_started: bool, name: &str, exceeded: TooLarge) -> CommandError {
         match &self.login {
             Some(login) => self.refuse(CommandError::too_large(exceeded, login.value_max_bytes)),
@@ -235,7 +224,7 @@ impl ClientState {
         }
     }
 
-    /// A command that is refused also fails its transaction.
+    /// Rejecting a command also aborts the current transaction.
     fn refuse(&mut self, error: CommandError) -> CommandError {
         if let Some(transaction) = &mut self.transaction {
             transaction.is_broken = true;
@@ -243,7 +232,6 @@ impl ClientState {
         error
     }
 
-    /// The sessions, as this connection sees them.
     fn store<'a>(
         &'a self,
         node: &'a Arc<Service>,
@@ -264,7 +252,7 @@ impl ClientState {
         Ok(Reply::OK)
     }
 
-    /// `RESET`: the connection is as if it were new.
+    /// `RESET`: restores the connection's initial state.
     fn reset(&mut self) -> CommandReply {
         let since = self.arrival.since();
         *self = Self::new(self.accepted, self.facts.availability.clone());
@@ -339,7 +327,8 @@ impl ClientState {
     }
 }
 
-/// The name in capital letters; empty if no command has such a name.
+/// Uppercases `name` into `buffer`. Returns an empty string if the name is too long or is not
+/// UTF-8.
 fn in_capitals<'a>(name: &[u8], buffer: &'a mut [u8; NAME_MAX_BYTES]) -> &'a str {
     let Some(capitals) = buffer.get_mut(..name.len()) else {
         return "";
@@ -362,7 +351,7 @@ fn unknown(name: &str, words: Words<'_>) -> CommandError {
         )
     } else {
         let text = format!("ERR unknown command '{}'", shown(words.name()));
-        // Another word may be a secret that someone has typed.
+        // Report only input that looks like a command name, because anything else may be a secret.
         let is_name =
             !name.is_empty() && name.bytes().all(|it| it.is_ascii_uppercase() || it == b'.');
         match is_name && !ONLY_TRIED.contains(&name) {
@@ -372,7 +361,7 @@ fn unknown(name: &str, words: Words<'_>) -> CommandError {
     }
 }
 
-/// The beginning of a name that the client sent.
+/// Truncates a client-supplied name and removes unprintable bytes.
 pub(crate) fn shown(name: &[u8]) -> String {
     let visible = name.iter().take(64).filter(|byte| byte.is_ascii_graphic());
     visible.map(|byte| char::from(*byte)).collect()

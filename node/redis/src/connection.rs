@@ -30,27 +30,26 @@ use tracing::field::display;
 
 const LOG_TARGET: &str = "curfew_api::redis::connection";
 
-/// How much memory an idle connection keeps for its answers, bytes.
+/// The reply buffer capacity that an idle connection may retain.
 const KEPT_BYTES: usize = 16 * 1024;
-/// Answers are sent when they have this many bytes, even if more commands have arrived.
+/// Replies are flushed at this size, even if more commands are pending.
 const SENT_TOGETHER_BYTES: usize = 64 * 1024;
 /// Replies are also flushed after this many milliseconds, because a client that receives nothing
 /// would resend all of its commands.
 const SENT_TOGETHER_MS: u64 = 20;
 
-/// How much is read at once to get to the end of what has waited, bytes.
+/// Maximum backlog to read from the socket at once.
 const DRAINED_MAX_BYTES: usize = 1024 * 1024;
 
-/// Why a connection must be closed.
 enum ConnectionEnd {
     Protocol(ProtocolError),
-    /// A write may or may not have been done. Every error would tell the client that it was not.
+    /// A write may have been applied, but any error reply would imply that it was not.
     OutcomeUnknown,
 }
 
-/// What all connections of the listener share.
+/// State shared by all of the listener's connections.
 pub(crate) struct RedisService {
-    /// Empty until the node is complete.
+    /// Unset until the node has started.
     pub(crate) node: OnceLock<Arc<Service>>,
     pub(crate) clock: Clock,
     pub(crate) availability: Arc<Availability>,
@@ -59,7 +58,7 @@ pub(crate) struct RedisService {
 impl RespService for RedisService {
     const NAME: &'static str = "redis";
 
-    /// Commands that have arrived are answered before the connection ends.
+    /// Replies to all received commands before closing the connection.
     async fn serve(
         &self,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -90,7 +89,8 @@ impl RespService for RedisService {
                 });
                 tokio::select! {
                     biased;
-                    // Tokio would also report a wait when the task has used up its turn.
+                    // Without `unconstrained`, an exhausted task budget would look like an empty
+                    // socket.
                     read = unconstrained(reading) => read?,
                     () = &mut stopped => 0,
                 }
@@ -140,8 +140,9 @@ impl RespService for RedisService {
 }
 
 impl RedisService {
-    /// Reads all that has waited during a delay. Returns the time from which on later bytes are new;
-    /// `None` if more waits. Without this, a connection that is always busy would stay late.
+    /// Reads the backlog that built up during a stall. Returns the earliest arrival time of
+    /// subsequent data, or `None` if a backlog remains. Without this, requests on a busy connection
+    /// would be considered late forever.
     fn drain<IO: AsyncRead + Unpin>(
         &self,
         stream: &mut IO,
@@ -160,7 +161,7 @@ impl RedisService {
         Ok(None)
     }
 
-    /// Answers all complete requests, in order. The inner error ends the connection.
+    /// Executes all complete requests in order. The inner error closes the connection.
     async fn answer<IO: AsyncWrite + Unpin>(
         &self,
         stream: &mut IO,
@@ -168,15 +169,15 @@ impl RedisService {
         requests: &mut RequestReader,
         answers: &mut BytesMut,
     ) -> io::Result<Result<(), ConnectionEnd>> {
-        // While this exists, the connection is not idle. One without a valid API key always is.
+        // The guard marks the connection as busy. Unauthenticated connections always count as idle.
         let (mut in_request, mut together) = (None, CommandBatch::default());
         let mut sent = self.clock.boot();
         loop {
             if client.is_known() && in_request.is_none() {
                 in_request = InRequest::begin();
             }
-            // If more commands have arrived, a command waits in `together` until one arrives that
-            // cannot run concurrently with it.
+            // Pipelined commands accumulate in `batch` until one arrives that cannot run
+            // concurrently with them.
             let node = self.node.get();
             let next = requests.next(&client.limits());
             let words = next.as_ref().ok().copied().flatten();
@@ -232,7 +233,7 @@ impl RedisService {
     }
 }
 
-/// Counts a command, and hands it to the logs.
+/// Records a command in the metrics and logs.
 fn report(answered: &AnsweredCommand, node: Option<&Arc<Service>>, client: &ClientState) {
     let AnsweredCommand {
         command,

@@ -11,15 +11,14 @@ use std::fmt;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct CommandError {
     text: Cow<'static, str>,
-    /// `None` for a mistake in the command.
+    /// `None` for a malformed command.
     kind: Option<Kind>,
-    /// The API key that was refused, for the audit log.
+    /// The rejected API key, for the audit log.
     key: Option<SecretHash>,
-    /// Set if the operator must learn of it.
+    /// Set if the error should be reported to the operator.
     pub(crate) refusal: Option<RefusalKind>,
 }
 
-/// The result of a command.
 pub(crate) type CommandResult<T> = Result<T, CommandError>;
 
 impl CommandError {
@@ -30,7 +29,7 @@ impl CommandError {
         Self::constant("ERR value is not an integer or out of range");
     pub(crate) const STARTING: Self = Self::constant("LOADING this node is starting; retry");
 
-    /// The text must begin with the code.
+    /// `message` must start with the error code.
     pub(crate) fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             text: text.into(),
@@ -40,7 +39,8 @@ impl CommandError {
         }
     }
 
-    /// Curfew cannot do what an application needs. The text must have no key and no value.
+    /// Creates an error that is also reported to the operator. `message` must not contain keys or
+    /// values.
     pub(crate) fn refusal(kind: RefusalKind, text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             refusal: Some(kind),
@@ -48,7 +48,7 @@ impl CommandError {
         }
     }
 
-    /// The client wants to hear of keys that end. Spring's indexed repository does, and fails at its start.
+    /// Rejects a request for keyspace events, which Spring's indexed repository needs at startup.
     pub(crate) fn no_events() -> Self {
         Self::refusal(
             RefusalKind::Command,
@@ -67,7 +67,7 @@ impl CommandError {
         }
     }
 
-    /// The client has not sent an API key. The text must begin with the code.
+    /// `message` must start with the error code.
     pub(crate) const fn without_key(text: &'static str) -> Self {
         Self {
             text: Cow::Borrowed(text),
@@ -77,27 +77,26 @@ impl CommandError {
         }
     }
 
-    /// The cause, for the audit log.
+    /// Converts the error for the audit log.
     pub(crate) fn problem(&self) -> Problem {
         Problem::new(self.kind.unwrap_or(Kind::InvalidRequest), "").of_key(self.key)
     }
 
-    /// Whether the command may have been done. Redis has no answer for that, so the client gets none.
+    /// Whether the command may have been applied. Redis has no reply for this case, so none is
+    /// sent.
     pub(crate) fn is_unknown(&self) -> bool {
         self.kind == Some(Kind::OutcomeUnknown)
     }
 
-    /// Whether the same command may work a moment later.
     pub(crate) fn is_temporary(&self) -> bool {
         self.kind.is_some_and(|kind| kind.status() == 503)
     }
 
-    /// The code, such as `NOAUTH`.
+    /// Returns the error code, such as `NOAUTH`.
     pub(crate) fn code(&self) -> &str {
         self.text.split(' ').next().unwrap_or_default()
     }
 
-    /// The command has too few or too many words.
     pub(crate) fn wrong_number(command: &str) -> Self {
         let command = command.to_ascii_lowercase();
         Self::new(format!(
@@ -105,7 +104,6 @@ impl CommandError {
         ))
     }
 
-    /// A request exceeds a limit.
     pub(crate) fn too_large(exceeded: TooLarge, word_max_bytes: usize) -> Self {
         Self::refusal(
             RefusalKind::Size,
@@ -125,12 +123,11 @@ impl CommandError {
         )
     }
 
-    /// The password or the user name is wrong.
     pub(crate) fn wrong_password(why: &str) -> Self {
         Self::at_login(&Problem::new(Kind::ApiKeyInvalid, why))
     }
 
-    /// The API key that a client has just sent was refused, or could not be checked.
+    /// Creates the error for an API key that was rejected or could not be checked.
     pub(crate) fn at_login(problem: &Problem) -> Self {
         let code = match problem.kind() {
             Kind::ApiKeyInvalid => "WRONGPASS",
@@ -174,7 +171,7 @@ impl From<Problem> for CommandError {
             Kind::OutcomeUnknown => "UNKNOWN",
             _ if problem.is_by(&RefusedBy::Type) => "WRONGTYPE",
             _ if problem.is_full() => "OOM",
-            // Clients repeat a command after this code, so it must mean: not done.
+            // Clients retry on this code, so it must imply that the command was not applied.
             kind if kind.status() == 503 => "LOADING",
             _ => "ERR",
         };

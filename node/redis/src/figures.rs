@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The counts of all threads.
+/// The counters of all threads.
 static ALL: Mutex<Vec<Arc<CommandFigures>>> = Mutex::new(Vec::new());
 static TRAFFIC: Mutex<Vec<Arc<[AtomicU64; 2]>>> = Mutex::new(Vec::new());
 
@@ -14,14 +14,13 @@ thread_local! {
     static OWN_TRAFFIC: Arc<[AtomicU64; 2]> = listed(&TRAFFIC, Default::default());
 }
 
-/// What one thread has counted for one command with one result.
+/// One thread's counters for a command and result.
 #[derive(Default)]
 pub(crate) struct CommandFigures {
     command: &'static str,
     has_failed: bool,
     pub(crate) calls: AtomicU64,
     pub(crate) elapsed_us: AtomicU64,
-    /// Reads that have found their key, and those that have not.
     pub(crate) hits: AtomicU64,
     pub(crate) misses: AtomicU64,
 }
@@ -44,7 +43,6 @@ fn listed<T>(list: &Mutex<Vec<Arc<T>>>, new: T) -> Arc<T> {
     list.push_mut(Arc::new(new)).clone()
 }
 
-/// Counts bytes that were received, and bytes that were sent.
 pub(crate) fn count_traffic(received: usize, sent: usize) {
     OWN_TRAFFIC.with(|own| {
         own[0].fetch_add(received as u64, Relaxed);
@@ -52,7 +50,7 @@ pub(crate) fn count_traffic(received: usize, sent: usize) {
     });
 }
 
-/// The lines of the section `Stats`.
+/// Formats the `Stats` section of `INFO`.
 pub(crate) fn totals() -> String {
     let all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
     let sum = |of: fn(&CommandFigures) -> &AtomicU64| {
@@ -71,7 +69,7 @@ pub(crate) fn totals() -> String {
     )
 }
 
-/// The lines of the section `Commandstats`.
+/// Formats the `Commandstats` section of `INFO`.
 pub(crate) fn by_command() -> String {
     let mut commands = BTreeMap::<_, (u64, u64, u64)>::new();
     for figures in ALL.lock().unwrap_or_else(PoisonError::into_inner).iter() {

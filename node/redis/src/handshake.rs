@@ -11,7 +11,6 @@ use bytes::Bytes;
 use curfew_platform::clock::Clock;
 use curfew_service::node::Service;
 
-/// The longest name of a connection, bytes.
 const CLIENT_NAME_MAX_BYTES: usize = 256;
 
 impl ClientState {
@@ -71,8 +70,8 @@ impl ClientState {
         Ok(())
     }
 
-    /// `CLIENT subcommand`. An unknown one must give an error: some clients would expect messages
-    /// that they did not ask for after `OK`.
+    /// `CLIENT subcommand`. Unknown subcommands must fail, because some clients would expect push
+    /// messages after `OK`.
     pub(crate) fn client(&mut self, clock: &Clock, words: Words<'_>) -> CommandReply {
         if !self.is_known() {
             return Err(CommandError::NO_AUTH);
@@ -95,7 +94,7 @@ impl ClientState {
         }
     }
 
-    /// The line of `CLIENT INFO`. Clients expect the counters of Redis too.
+    /// Formats the `CLIENT INFO` reply, including the Redis counters that clients expect.
     fn info(&self, clock: &Clock) -> String {
         format!(
             "id={} addr={} name={} age={} idle=0 flags=N db={} sub=0 psub=0 ssub=0 multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 \

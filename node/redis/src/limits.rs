@@ -2,14 +2,12 @@
 
 use curfew_service::node::Service;
 
-/// The limits on one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RequestLimits {
-    /// The longest word, bytes.
     pub(crate) word_max_bytes: usize,
-    /// All words of a request, with their lengths, bytes.
+    /// Includes the length headers.
     pub(crate) request_max_bytes: usize,
-    /// The number of words, with the name of the command.
+    /// Includes the command name.
     pub(crate) words_max: usize,
 }
 
@@ -18,14 +16,12 @@ pub(crate) struct RequestLimits {
 const KEYS_MAX_BYTES: usize = 8 * 1024 * 1024;
 
 impl RequestLimits {
-    /// For a client that has not sent an API key yet.
     pub(crate) const WITHOUT_KEY: Self = Self {
         word_max_bytes: 1024,
         request_max_bytes: 4096,
         words_max: 16,
     };
 
-    /// For a client that may store values of this size, bytes.
     pub(crate) fn for_values(value_max_bytes: usize) -> Self {
         Self {
             // Keys and options must fit even if the policy allows only tiny values.
@@ -36,7 +32,7 @@ impl RequestLimits {
     }
 }
 
-/// The longest value that the policy allows, bytes.
+/// Returns the policy's maximum value size.
 pub(crate) fn value_max_bytes(node: &Service) -> usize {
     let max = node.cluster.view().read().policy().session_data_max_bytes;
     usize::try_from(max).unwrap_or(usize::MAX / 2)

@@ -14,40 +14,31 @@ use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long a node that stops waits for its clients to leave. A PHP request reads and writes its
-/// session on one connection.
+/// How long a stopping node waits for clients to disconnect, because a PHP request reads and writes
+/// its session on the same connection.
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
-/// The Sentinel gets one of this many connections.
+/// The Sentinel gets a third of the connection limit.
 const SENTINEL_PART: usize = 3;
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
 
-/// The socket of the listener, and its settings.
 pub struct RedisListener {
-    /// The socket. It is already bound, so that a port in use is reported before the node writes to
-    /// disk.
+    /// Already bound, so that a port conflict is reported before the node writes to disk.
     pub socket: TcpListener,
-    /// The address at which clients reach it.
     pub advertised: String,
-    /// The certificate, if clients use TLS. The Sentinel has it too.
+    /// TLS settings, which the Sentinel shares.
     pub tls: Option<ListenerTls>,
-    /// The number of threads.
     pub workers: usize,
-    /// The Sentinel, if it is on.
     pub sentinel: Option<SentinelListener>,
 }
 
-/// The socket of the Sentinel, and its settings.
 pub struct SentinelListener {
-    /// The socket, already bound.
     pub socket: TcpListener,
-    /// The address at which clients reach it.
     pub advertised: String,
-    /// The names under which it lists the cluster.
+    /// The master names that the Sentinel reports.
     pub names: Vec<String>,
 }
 
-/// A listener that runs.
 #[derive(Clone)]
 pub struct RunningRedis {
     /// The Redis listener, and the Sentinel listener if there is one.
@@ -57,8 +48,8 @@ pub struct RunningRedis {
 }
 
 impl RedisListener {
-    /// Starts the listener on threads of its own. Until [`RunningRedis::open`], clients are asked to
-    /// retry. Must be called on an actix system.
+    /// Starts the listener on dedicated threads. Clients are told to retry until
+    /// [`RunningRedis::open`] is called. Must be called on an actix system.
     pub fn start(
         self,
         mut connections_max: usize,
@@ -102,7 +93,7 @@ impl RedisListener {
 }
 
 impl RunningRedis {
-    /// Serves the complete node from the next command on, also on connections that are open already.
+    /// Starts serving commands, including on connections that are already open.
     pub fn open(&self, node: &Arc<Service>) {
         let opened = self.service.node.set(node.clone());
         debug_assert!(opened.is_ok(), "a node starts once");
@@ -114,12 +105,12 @@ impl RunningRedis {
         }
     }
 
-    /// Tells clients and balancers to use another node. Commands still work.
+    /// Tells clients and load balancers to use another node. Commands still work.
     pub fn drain(&self) {
         self.service.availability.begin_to_stop();
     }
 
-    /// Gives the clients time to go to another node, if there is one.
+    /// Waits for clients to fail over to another node, if there is one.
     pub async fn hand_over(&self) {
         let node = self.service.node.get();
         if node.is_some_and(|node| node.cluster.has_other_members() == Some(true)) {

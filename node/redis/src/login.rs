@@ -8,19 +8,17 @@ use curfew_service::caller::Caller;
 use curfew_service::identify::is_api_key;
 use curfew_service::node::Service;
 
-/// The user of a client that has only a password.
+/// The username implied by `AUTH password`.
 pub(crate) const DEFAULT_USER: &[u8] = b"default";
 
-/// A client whose API key was valid when this was made.
+/// An authenticated client.
 pub(crate) struct RedisLogin {
     key: SecretHash,
     pub(crate) caller: Caller,
-    /// The longest value that the policy allows.
     pub(crate) value_max_bytes: usize,
 }
 
 impl RedisLogin {
-    /// Finds the API key that a client sent as its password.
     pub(crate) async fn find(node: &Service, user: &[u8], password: &[u8]) -> CommandResult<Self> {
         let password = std::str::from_utf8(password)
             .ok()
@@ -42,13 +40,12 @@ impl RedisLogin {
         Ok(Self::new(node, key, caller))
     }
 
-    /// Looks the API key up again; `None` if it is not valid any more.
+    /// Returns `None` if the API key is no longer valid.
     pub(crate) fn again(self, node: &Service) -> Option<Self> {
         let caller = node.current_caller(&self.key).ok()?;
         Some(Self::new(node, self.key, caller))
     }
 
-    /// How large the requests of this client may be.
     pub(crate) fn limits(&self) -> RequestLimits {
         RequestLimits::for_values(self.value_max_bytes)
     }

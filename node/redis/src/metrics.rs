@@ -1,4 +1,4 @@
-//! Counts the commands.
+//! Per-command metrics.
 
 use super::commands::call::CommandReply;
 use super::figures::CommandFigures;
@@ -29,12 +29,11 @@ struct CommandMetrics {
 }
 
 thread_local! {
-    /// Clients send few kinds of commands. Searching a short list is faster than computing the hash
-    /// of a key.
+    /// Clients use few distinct commands, so a linear search is faster than hashing.
     static METRICS: RefCell<Vec<((&'static str, &'static str), CommandMetrics)>> = RefCell::default();
 }
 
-/// Counts an answered command. `command` must come from a fixed list.
+/// Records a completed command. `command` must come from a fixed set, because it becomes a label.
 pub(crate) fn count(command: &'static str, reply: &CommandReply, elapsed_us: u64) {
     let result = reply.as_ref().map_or_else(
         |error| {

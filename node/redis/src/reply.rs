@@ -5,7 +5,7 @@ use super::error::{CommandError, CommandResult};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use std::fmt::Write as _;
 
-/// The version of the protocol. A client chooses it with `HELLO`.
+/// The protocol version, which a client selects with `HELLO`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum ProtocolVersion {
     #[default]
@@ -14,7 +14,7 @@ pub(crate) enum ProtocolVersion {
 }
 
 impl ProtocolVersion {
-    /// The version after a `HELLO` with this word.
+    /// Returns the version requested by `HELLO`, or the current one if none was given.
     pub(crate) fn asked(self, word: Option<&[u8]>) -> CommandResult<Self> {
         match word {
             None => Ok(self),
@@ -32,23 +32,20 @@ impl ProtocolVersion {
     }
 }
 
-/// The reply to a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Reply {
-    /// A short text, such as `OK`.
+    /// A simple string, such as `OK`.
     Status(&'static str),
-    /// A status line with dynamic content.
     Line(String),
     Integer(i64),
     Bytes(Bytes),
     Nil,
-    /// Instead of an array.
     NilArray,
     Array(Vec<Reply>),
     /// A message for a subscriber.
     Push(Vec<Reply>),
     Map(Vec<(&'static str, Reply)>),
-    /// A map whose names are data.
+    /// A map with binary keys.
     Pairs(Vec<(Bytes, Reply)>),
     Error(CommandError),
 }
@@ -56,22 +53,19 @@ pub(crate) enum Reply {
 impl Reply {
     pub(crate) const OK: Self = Self::Status("OK");
 
-    /// A bulk string, as opposed to a status line.
+    /// Creates a bulk string.
     pub(crate) fn text(text: impl Into<String>) -> Self {
         Self::Bytes(Bytes::from(text.into()))
     }
 
-    /// A number of things.
     pub(crate) fn count(count: usize) -> Self {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// A time in milliseconds.
     pub(crate) fn ms(ms: u64) -> Self {
         Self::Integer(i64::try_from(ms).unwrap_or(i64::MAX))
     }
 
-    /// The bytes, or nothing.
     pub(crate) fn value(value: Option<Bytes>) -> Self {
         value.map_or(Self::Nil, Self::Bytes)
     }
@@ -97,7 +91,7 @@ impl Reply {
             }
             Self::Map(members) => map(members, version, out),
             Self::Pairs(members) => map(members, version, out),
-            // A line break would end the error early, and its rest would pass for another answer.
+            // Replace line breaks, which would make the rest of the error look like another reply.
             Self::Error(error) => line(out, '-', error.to_string().replace(['\r', '\n'], " ")),
         }
     }

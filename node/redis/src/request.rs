@@ -1,4 +1,4 @@
-//! Parses requests: arrays of bulk strings, and inline commands that a person types.
+//! Parses requests, which are arrays of bulk strings or inline commands.
 //!
 //! The arguments stay in the connection's buffer. A request that exceeds a limit is rejected as
 //! soon as a header reveals its size. The remainder is skipped as it arrives, so the connection
@@ -9,56 +9,46 @@ use bytes::{Buf as _, BytesMut};
 use curfew_service::error::document::http_refusal;
 use std::ops::Range;
 
-/// How much space a read from the socket gets, bytes. A client that fills it gets twice as much for
-/// the next one.
+/// The initial read size, which doubles whenever a read fills the buffer.
 const READ_BYTES: usize = 4 * 1024;
-/// The most space that a read gets, bytes.
 const READ_MAX_BYTES: usize = 64 * 1024;
-/// How much memory an idle connection keeps, bytes.
+/// The buffer capacity that an idle connection may retain.
 const KEPT_BYTES: usize = 16 * 1024;
 /// The maximum size of a length header, such as `$1048576`.
 const LENGTH_LINE_MAX_BYTES: usize = 32;
-/// A longer word is not even skipped, bytes. Redis has the same limit.
+/// A larger argument is a protocol error, as in Redis.
 const SKIPPED_MAX_BYTES: usize = 512 * 1024 * 1024;
-/// The longest inline command, bytes.
 const INLINE_MAX_BYTES: usize = 16 * 1024;
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
 
-/// The data that a client has sent, and the words of its current request.
+/// Buffers a client's input and parses requests from it.
 #[derive(Default)]
 pub(crate) struct RequestReader {
     buffer: BytesMut,
-    /// The words of the current request, as places in the buffer.
+    /// The positions of the current request's arguments in `buffer`.
     words: Vec<Range<u32>>,
-    /// How many words of the current request are still to come.
     missing: usize,
-    /// Where the next word begins.
+    /// The offset of the next argument.
     at: usize,
-    /// How many bytes of a refused word are still to come.
+    /// Bytes left to skip in a rejected argument.
     skip: usize,
-    /// How many words of a refused request follow after them.
+    /// Arguments left to skip in a rejected request.
     skip_words: usize,
-    /// The limit that the current request exceeds.
     refused: Option<TooLarge>,
-    /// How many bytes the request had that was returned last.
+    /// The size of the last returned request, which is still in `buffer`.
     finished: usize,
-    /// How much space the next read gets.
     read_bytes: usize,
 }
 
-/// A request exceeds a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TooLarge {
-    /// One word has this many bytes.
     Word(usize),
-    /// All words together have too many bytes.
     Request,
-    /// The request has this many words.
     Words(usize),
 }
 
-/// The client does not speak the protocol, so the connection must end.
+/// A protocol violation, which closes the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ProtocolError {
     /// The client sent an HTTP request.
@@ -67,14 +57,13 @@ pub(crate) enum ProtocolError {
     Tls,
     /// A length is missing or is not a number.
     Length,
-    /// A bulk string lacks its dollar sign or its end.
+    /// A bulk string lacks its `$` prefix or trailing CRLF.
     BulkString,
-    /// An inline command is too long.
     Line,
 }
 
 impl ProtocolError {
-    /// The last answer to a client that does not speak the protocol.
+    /// Returns the reply to send before closing the connection.
     pub(crate) fn last_answer(self) -> String {
         match self {
         Self::Http => http_refusal(
@@ -91,7 +80,7 @@ impl ProtocolError {
     }
 }
 
-/// The words of a request. The first one is the name of the command.
+/// A request's arguments, starting with the command name.
 #[derive(Clone, Copy)]
 pub(crate) struct Words<'a> {
     bytes: &'a [u8],
@@ -100,20 +89,19 @@ pub(crate) struct Words<'a> {
     is_last: bool,
 }
 
-/// A copy of the words of a request.
 pub(crate) struct KeptWords {
     bytes: Vec<u8>,
     places: Vec<Range<u32>>,
 }
 
 impl RequestReader {
-    /// Space for more data of the client.
+    /// Reserves space for the next read and returns the buffer.
     pub(crate) fn space(&mut self) -> &mut BytesMut {
         self.buffer.reserve(self.read_bytes.max(READ_BYTES));
         &mut self.buffer
     }
 
-    /// Notes how much a read brought.
+    /// Adapts the next read's size to the number of bytes just read.
     pub(crate) fn note_read(&mut self, bytes: usize) {
         let has_filled = bytes >= self.read_bytes.max(READ_BYTES);
         self.read_bytes = if has_filled {
@@ -123,10 +111,10 @@ impl RequestReader {
         };
     }
 
-    /// The next request that is complete.
+    /// Returns the next complete request, if any.
     ///
     /// # Errors
-    /// When the client does not speak the protocol.
+    /// If the client violates the protocol.
     pub(crate) fn next(
         &mut self,
         limits: &RequestLimits,
@@ -156,7 +144,7 @@ impl RequestReader {
         }
     }
 
-    /// Skips as much of a refused request as has arrived. Returns whether that was all.
+    /// Skips the buffered part of a rejected request. Returns `true` once nothing is left to skip.
     fn skip_refused(&mut self) -> Result<bool, ProtocolError> {
         loop {
             let skipped = self.skip.min(self.buffer.len());
@@ -172,7 +160,7 @@ impl RequestReader {
         }
     }
 
-    /// Ends the current request here. Its missing words are skipped.
+    /// Rejects the current request and skips its remaining arguments.
     fn refuse(&mut self, exceeded: TooLarge) {
         self.refused = Some(exceeded);
         self.skip_words = std::mem::take(&mut self.missing);
@@ -217,7 +205,7 @@ impl RequestReader {
         Ok(true)
     }
 
-    /// The length of the next word, and where its bytes begin; `None` while that is incomplete.
+    /// Returns the next argument's length and offset, or `None` if its header is incomplete.
     fn word_header(&self) -> Result<Option<(usize, usize)>, ProtocolError> {
         match self.buffer.get(self.at) {
             None => return Ok(None),
@@ -231,7 +219,7 @@ impl RequestReader {
         }
     }
 
-    /// Reads one bulk string, or refuses the request. Returns `false` if more bytes must come first.
+    /// Reads one bulk string or rejects the request. Returns `false` if more input is needed.
     fn read_word(&mut self, limits: &RequestLimits) -> Result<bool, ProtocolError> {
         let Some((length, start)) = self.word_header()? else {
             return Ok(false);
@@ -257,8 +245,8 @@ impl RequestReader {
         Ok(true)
     }
 
-    /// The number in a line such as `$12`, and where the next line begins; `None` while the line is
-    /// incomplete. A negative number stands for nothing.
+    /// Parses a header such as `$12` into its length (`None` if negative) and the offset of the
+    /// next line. Returns `None` if the header is incomplete.
     #[allow(clippy::type_complexity)]
     fn length_at(&self, at: usize) -> Result<Option<(Option<usize>, usize)>, ProtocolError> {
         let rest = &self.buffer[at + 1..];
@@ -278,8 +266,7 @@ impl RequestReader {
         Ok(Some((usize::try_from(number).ok(), at + end + 2)))
     }
 
-    /// Reads a line that a person typed: words with spaces between them. Quotes hold a word with
-    /// spaces together.
+    /// Reads an inline command, whose arguments are separated by spaces and may be quoted.
     fn read_line(&mut self) -> Result<LineResult, ProtocolError> {
         let line = &self.buffer[..self.buffer.len().min(INLINE_MAX_BYTES)];
         let Some(end) = line.iter().position(|byte| *byte == b'\n') else {
@@ -331,19 +318,19 @@ fn split_line(line: &[u8], words: &mut Vec<Range<u32>>) {
     }
 }
 
-/// The limits keep each place below 4 GiB.
+/// Request limits keep all offsets below 4 GiB.
 fn place(place: Range<usize>) -> Range<u32> {
     let short = |at| u32::try_from(at).unwrap_or(u32::MAX);
     short(place.start)..short(place.end)
 }
 
 impl<'a> Words<'a> {
-    /// The name of the command, as it was sent.
+    /// Returns the command name in its original case.
     pub(crate) fn name(&self) -> &'a [u8] {
         self.get(0).unwrap_or_default()
     }
 
-    /// The number of words, with the name.
+    /// Includes the command name.
     pub(crate) fn len(&self) -> usize {
         self.places.len()
     }
@@ -353,22 +340,20 @@ impl<'a> Words<'a> {
         self.bytes.get(place.start as usize..place.end as usize)
     }
 
-    /// The words from this one on.
     pub(crate) fn from(self, first: usize) -> impl Iterator<Item = &'a [u8]> {
         (first..self.len()).filter_map(move |at| self.get(at))
     }
 
-    /// The limit that the request exceeds. Its words are incomplete then.
+    /// Returns the limit that the request exceeded, in which case its arguments are incomplete.
     pub(crate) fn refused(&self) -> Option<TooLarge> {
         self.refused
     }
 
-    /// Whether nothing has arrived after the request.
+    /// Whether no further input is buffered after this request.
     pub(crate) fn is_last(&self) -> bool {
         self.is_last
     }
 
-    /// Copies the words, to run the command later.
     pub(crate) fn keep(&self) -> KeptWords {
         let mut kept = KeptWords {
             bytes: Vec::with_capacity(self.from(0).map(<[u8]>::len).sum()),
@@ -393,7 +378,6 @@ impl KeptWords {
         }
     }
 
-    /// How much memory the words take, bytes.
     pub(crate) fn size(&self) -> usize {
         self.bytes.len() + self.places.len() * size_of::<Range<u32>>()
     }

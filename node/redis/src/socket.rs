@@ -18,16 +18,15 @@ use tracing::field::display;
 
 const LOG_TARGET: &str = "curfew_api::redis::socket";
 
-/// After how long the kernel asks the machine of an idle client whether it still runs, and how long
-/// it waits for each answer. Pools keep idle connections for hours.
+/// The TCP keepalive idle time and probe interval. Pools keep idle connections open for hours.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// Answers the commands of connections.
+/// A service that speaks the Redis protocol.
 pub(crate) trait RespService: Send + Sync + 'static {
     /// The name of the listener.
     const NAME: &'static str;
 
-    /// Serves a connection until the client leaves or the node stops.
+    /// Serves a connection until the client disconnects or the node stops.
     async fn serve(
         &self,
         stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -36,7 +35,6 @@ pub(crate) trait RespService: Send + Sync + 'static {
     ) -> io::Result<()>;
 }
 
-/// A new connection.
 #[derive(Clone, Copy)]
 pub(crate) struct AcceptedClient {
     pub(crate) id: i64,
@@ -45,7 +43,6 @@ pub(crate) struct AcceptedClient {
     pub(crate) since: BootTime,
 }
 
-/// What the connections of one socket share.
 pub(crate) struct RespServer<S> {
     service: Arc<S>,
     tls: Option<Arc<TlsServer>>,
@@ -133,8 +130,7 @@ impl<S: RespService> RespServer<S> {
     }
 }
 
-/// Has the kernel close connections to machines that have lost power. Accepted connections inherit
-/// the settings.
+/// Enables TCP keepalive to detect dead peers. Accepted connections inherit the settings.
 fn keep_alive(socket: &TcpListener) -> io::Result<()> {
     rustix::net::sockopt::set_socket_keepalive(socket, true)?;
     rustix::net::sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;

@@ -6,16 +6,14 @@
 use super::commands::table::RedisCommand;
 use super::request::{KeptWords, Words};
 
-/// The most commands that run at the same time.
 const TOGETHER_MAX: usize = 256;
 
-/// A command that waits for others.
 pub(crate) struct WaitingCommand {
     pub(crate) command: &'static RedisCommand,
     pub(crate) words: KeptWords,
 }
 
-/// Commands whose order does not matter.
+/// Commands that can run in any order.
 #[derive(Default)]
 pub(crate) struct CommandBatch(Vec<WaitingCommand>);
 
@@ -24,8 +22,8 @@ impl CommandBatch {
         self.0.is_empty()
     }
 
-    /// Whether the commands must run before this one: they are enough, or one of them is for the same
-    /// session. Two reads may run together, and so may equal renewals: Express sends one for each page.
+    /// Whether the batch must run before `command`, because it is full or uses the same key. Two
+    /// reads don't conflict, nor do identical renewals, which Express sends on every page load.
     pub(crate) fn must_run_before(&self, command: &RedisCommand, words: Words<'_>) -> bool {
         let is_renewal = is_renewal(command, words);
         let conflicts = |waiting: &WaitingCommand| {

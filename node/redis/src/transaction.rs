@@ -15,26 +15,22 @@ use curfew_service::stored::{Lifetime, StoredSessions, WatchedKeys};
 
 /// How much memory a transaction's commands may use in addition to one value.
 const QUEUE_MAX_BYTES: usize = 1024 * 1024;
-/// The most commands of a transaction.
 const QUEUE_MAX: usize = 10_000;
 
-/// The commands of a transaction that has not run yet.
 #[derive(Default)]
 pub(crate) struct QueuedTransaction {
     commands: Vec<QueuedCommand>,
     bytes: usize,
-    /// Whether a command was refused. Then none will run.
+    /// Set once a command is rejected, which makes `EXEC` fail.
     pub(crate) is_broken: bool,
 }
 
-/// A command that waits for `EXEC`.
 struct QueuedCommand {
     command: &'static RedisCommand,
     words: KeptWords,
 }
 
 impl QueuedTransaction {
-    /// Keeps a command for `EXEC`.
     pub(crate) fn add(
         &mut self,
         command: &'static RedisCommand,
@@ -62,7 +58,7 @@ impl QueuedTransaction {
         if watched.is_empty() {
             return self.run_each(store, connection, false).await;
         }
-        // A `SELECT` counts only if its transaction does.
+        // Roll back any `SELECT` unless the transaction commits.
         let database = connection.database.get();
         let replies = store.if_unchanged(watched, async |store| {
             connection.database.set(database);
@@ -103,7 +99,7 @@ impl QueuedTransaction {
             // The reply to the second command. If the first one failed, the key does not exist.
             replies.extend(lifetime.map(|_| Reply::from(is_done)));
             rest = &others[usize::from(lifetime.is_some())..];
-            // Commands that need no log entry must not keep the thread from other connections.
+            // Don't let commands that complete without waiting starve other connections.
             tokio::task::coop::consume_budget().await;
             if !is_atomic {
                 store.call.arrival.note_progress(started, clock.boot());
@@ -113,8 +109,8 @@ impl QueuedTransaction {
     }
 }
 
-/// The lifetime of a value that is stored by `first` and gets its expiry by `second`. Both are then
-/// one write. A session store of Go sends them with each page.
+/// Returns the lifetime if the commands are a `SET` and an `EXPIRE` on the same key, which can be
+/// merged into one write. One Go session store sends this pair on every page load.
 fn lifetime_of_both(
     first: &QueuedCommand,
     second: &QueuedCommand,

@@ -1,4 +1,4 @@
-//! Runs a node or a sidecar: reads its settings, starts its parts, and stops them.
+//! Configuration, startup, and shutdown of a node or sidecar.
 
 #![forbid(unsafe_code)]
 
@@ -7,5 +7,5 @@ pub mod bucket;
 pub mod config;
 pub mod sidecar;
 
-/// The version of the binary, and the commit from which it was built.
+/// The binary's version and commit hash.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (", env!("CURFEW_COMMIT"), ")");

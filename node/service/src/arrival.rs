@@ -7,7 +7,7 @@ use curfew_platform::clock::BootTime;
 use curfew_state::PUT_AGE_MAX_MS;
 use std::cell::Cell;
 
-/// The earliest time at which a client may have begun to wait for its next answer.
+/// The earliest time at which a client may have started waiting for its next response.
 pub struct Arrival(Cell<BootTime>);
 
 impl Arrival {
@@ -19,19 +19,19 @@ impl Arrival {
         self.0.get()
     }
 
-    /// Notes that what is read from now on was not there before this time.
+    /// Records that any data read from now on arrived no earlier than `time`.
     pub fn not_before(&self, time: BootTime) {
         self.0.set(self.since().max(time));
     }
 
-    /// Whether a save that waits since this arrival is too old at `now`.
+    /// Returns whether a write that arrived at this time is too old to execute at `now`.
     pub fn is_late(&self, now: BootTime) -> bool {
         now.ms_since(self.since()) > PUT_AGE_MAX_MS
     }
 
-    /// Notes that one of many commands that came together has ended. A client expects a long
-    /// pipeline to take long, so the next command counts from the start of this one. After a delay it
-    /// does not: all commands that were waiting then stay old.
+    /// Records that a pipelined command has finished. Clients expect long pipelines to take a
+    /// while, so the next command's age is measured from `started`. After a stall, the arrival time
+    /// is left unchanged so that all queued commands remain late.
     pub fn note_progress(&self, started: BootTime, now: BootTime) {
         if !self.is_late(now) {
             self.not_before(started);

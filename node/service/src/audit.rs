@@ -10,7 +10,7 @@ use curfew_model::domain::AuditRecord;
 use std::cell::RefCell;
 use std::net::IpAddr;
 
-/// What a call has set out to do. It stays empty for a call that does not belong in the audit log.
+/// Collects audit details while a call runs. Stays empty if the call is not audited.
 #[derive(Default)]
 pub struct AuditNote(RefCell<Option<Box<NotedCall>>>);
 
@@ -21,24 +21,24 @@ struct NotedCall {
     reason: Option<String>,
 }
 
-/// A call that has ended, in the terms of its protocol.
+/// The protocol-level details of a completed call.
 pub struct EndedCall<'a> {
     pub method: &'a str,
-    /// Without ids, so that equal calls can be counted.
+    /// The path without IDs, so that identical calls can be aggregated.
     pub path: &'a str,
-    /// The same with the ids, if it has any.
+    /// Builds the path including IDs, if it has any.
     pub full_path: Option<&'a dyn Fn() -> String>,
     pub client: Option<IpAddr>,
     pub request_id: &'a str,
-    /// The caller, if the protocol knows one that the note does not.
+    /// The caller to record if the audit context is empty.
     pub caller: Option<&'a Caller>,
-    /// The HTTP status, or the one that such a request would get.
+    /// The HTTP status, or its equivalent for other protocols.
     pub status: u16,
     pub problem: Option<&'a Problem>,
 }
 
 impl AuditNote {
-    /// Notes that the call belongs in the audit log, unless that is noted already.
+    /// Marks the call as audited. Does nothing if it is already marked.
     pub fn begin(&self, kind: Audited, caller: &Caller) {
         self.0.borrow_mut().get_or_insert_with(|| {
             Box::new(NotedCall {
@@ -50,7 +50,7 @@ impl AuditNote {
         });
     }
 
-    /// Notes what such a call selects, and the reason that the caller gave.
+    /// Sets an audited call's target and the caller-supplied reason.
     pub fn selects(&self, target: Option<String>, reason: Option<&str>) {
         if let Some(noted) = &mut *self.0.borrow_mut() {
             (noted.target, noted.reason) = (target, reason.map(open));
@@ -61,14 +61,14 @@ impl AuditNote {
         self.0.borrow().is_some()
     }
 
-    /// Takes the call out of the audit log again.
+    /// Excludes the call from the audit log.
     pub fn forget(&self) {
         self.0.take();
     }
 }
 
 impl Service {
-    /// Writes a call to the audit log, if it belongs there. Never waits.
+    /// Queues an audit record if the call needs one. Never blocks.
     pub fn audit(&self, note: &AuditNote, call: &EndedCall<'_>) {
         let refusal = call.problem.filter(|problem| {
             matches!(
@@ -77,7 +77,7 @@ impl Service {
             )
         });
         let noted = note.0.take();
-        // Ids and the target stay out of refusals and reads, so that equal ones can be counted.
+        // Omit IDs and the target from rejections and reads so that they can be aggregated.
         let (kind, target, reason) = match (refusal, &noted) {
             (Some(_), _) => (Audited::Refusal, None, None),
             (None, Some(it)) => (it.kind, it.target.clone(), it.reason.clone()),

@@ -8,24 +8,24 @@ use curfew_model::domain::{Idempotency, Timestamp};
 use curfew_state::State;
 use std::sync::{Arc, RwLockReadGuard};
 
-/// What a protocol knows about a call, besides its operation.
+/// The per-request context that an entry point passes to the service.
 #[derive(Clone, Copy)]
 pub struct ServiceCall<'a> {
     pub service: &'a Arc<Service>,
     pub caller: &'a Caller,
     pub arrival: &'a Arrival,
-    /// Identifies a write that the caller may send again.
+    /// The idempotency key, if the caller sent one.
     pub idempotency: Option<&'a Idempotency>,
     pub audit: &'a AuditNote,
 }
 
 impl<'a> ServiceCall<'a> {
-    /// The state of this node. Do not hold the guard across an `await`.
+    /// Locks this node's state for reading. Do not hold the guard across an `await`.
     pub fn state(self) -> RwLockReadGuard<'a, State> {
         self.service.cluster.view().read()
     }
 
-    /// Cluster time.
+    /// Returns the cluster time.
     pub fn now(self) -> Timestamp {
         self.service.cluster.now()
     }

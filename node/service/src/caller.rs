@@ -6,15 +6,15 @@ use curfew_model::domain::{ApiKey, ROOT_KEY_NAME, SecretHash, Session, TokenHash
 use curfew_state::State;
 use std::sync::Arc;
 
-/// How a caller has come to a session. An API key of an added application reaches only the sessions of
-/// that application, in every way. For other keys, the ways differ.
+/// How a caller addresses a session, which determines the access rule. Application-scoped API keys
+/// are always limited to their application's sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Access {
-    /// By its id, its user or a credential: all sessions, unless the key has `own_sessions`.
+    /// By ID, user, or credential. Allows all sessions unless the API key has `own_sessions`.
     Sessions,
-    /// By a key that an application has chosen: only that application's.
+    /// By an application-chosen key. Allows only that application's sessions.
     StoredKeys,
-    /// As an OAuth client: also the sessions that have the application in their audience.
+    /// As an OAuth client. Allows sessions whose client ID or audience matches the application.
     OAuth,
 }
 
@@ -22,11 +22,10 @@ pub enum Access {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Caller {
     pub who: Who,
-    /// What the caller may do.
     pub scopes: ApiScopes,
-    /// The hash of the API key that was sent; `None` on a route that needs no key.
+    /// The hash of the presented API key, or `None` if the route requires no key.
     pub presented: Option<SecretHash>,
-    /// The hash of the session token that was sent: that of a user, or of a console.
+    /// The hash of the presented user or console session token.
     pub token: Option<TokenHash>,
 }
 
@@ -35,12 +34,11 @@ pub enum Who {
     Nobody,
     Root,
     Key(Arc<ApiKey>),
-    /// A user's own session, with its id as text.
+    /// An end user's session and its formatted ID.
     User(Arc<Session>, String),
 }
 
 impl Caller {
-    /// The caller of a route that needs no key.
     pub const NOBODY: Self = Self {
         who: Who::Nobody,
         scopes: ApiScopes::NONE,
@@ -48,7 +46,7 @@ impl Caller {
         token: None,
     };
 
-    /// The holder of the root key, without the hash of that key.
+    /// The root caller, with `api_key_hash` unset.
     pub const ROOT: Self = Self {
         who: Who::Root,
         scopes: ApiScopes::ALL,
@@ -56,7 +54,7 @@ impl Caller {
         token: None,
     };
 
-    /// The holder of an API key, without the hash of a secret.
+    /// Creates a caller for `key`, with `api_key_hash` unset.
     pub fn with_api_key(key: Arc<ApiKey>) -> Self {
         Self {
             scopes: ApiScopes::of_bits(key.scopes),
@@ -65,7 +63,7 @@ impl Caller {
         }
     }
 
-    /// The name of the API key, or the id of the user's session, for logs and for the records of ended sessions.
+    /// Returns the API key's name or the user's session ID, for logs and revocation records.
     pub fn name(&self) -> &str {
         match &self.who {
             Who::Nobody => "-",
@@ -75,8 +73,7 @@ impl Caller {
         }
     }
 
-    /// The application that the key was made for. Sessions that the key starts get this name as
-    /// `client_id`.
+    /// Returns the caller's application, which becomes the `client_id` of sessions it starts.
     pub fn application(&self) -> &str {
         match &self.who {
             Who::Key(key) => &key.application,
@@ -85,7 +82,7 @@ impl Caller {
         }
     }
 
-    /// Identifies the API key. A rotation does not change this value, and no two keys share it.
+    /// Returns a unique identifier for the caller that is stable across API key rotations.
     pub fn identity(&self) -> &[u8] {
         match &self.who {
             Who::Key(key) => &key.id.0,
@@ -94,13 +91,11 @@ impl Caller {
         }
     }
 
-    /// Whether it is the root key.
     pub fn is_root(&self) -> bool {
         matches!(self.who, Who::Root)
     }
 
-    /// Whether an OAuth client with this key may send this `client_id`: the name or the id of the
-    /// key.
+    /// Returns whether an OAuth `client_id` matches the API key's name or ID.
     pub fn is_called(&self, client_id: &str) -> bool {
         client_id == self.name()
             || self
@@ -108,8 +103,7 @@ impl Caller {
                 .is_some_and(|key| key.id.to_string() == client_id)
     }
 
-    /// The application to whose sessions the caller is restricted; `None` if it may act on all
-    /// sessions.
+    /// Returns the application that the caller is restricted to, or `None` if it is unrestricted.
     pub fn own_sessions_only(&self) -> Option<&str> {
         match &self.who {
             Who::Nobody | Who::Root => None,
@@ -118,19 +112,18 @@ impl Caller {
         }
     }
 
-    /// Whether each login of the caller's application gets a new key for its session.
+    /// Returns whether the application generates a new session key at each login.
     pub fn gets_new_key_at_login(&self) -> bool {
         self.api_key().is_some_and(ApiKey::gets_new_key_at_login)
     }
 
-    /// The added application that the API key was created for.
+    /// Returns the application's name if the API key is application-scoped.
     pub fn added_application(&self) -> Option<&str> {
         let key = self.api_key().filter(|key| key.is_of_application())?;
         Some(&key.application)
     }
 
-    /// The access check: whether the caller may act on the sessions with this `client_id` and this
-    /// audience.
+    /// Returns whether the caller may act on sessions with this `client_id` and `audience`.
     pub fn reaches(&self, access: Access, client_id: &str, audience: &[String]) -> bool {
         match (&self.who, access) {
             (Who::Nobody, _) => false,
@@ -143,27 +136,26 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may act on the sessions of every application.
     pub(crate) fn reaches_all_sessions(&self) -> bool {
         !matches!(self.who, Who::Nobody)
             && self.added_application().is_none()
             && self.own_sessions_only().is_none()
     }
 
-    /// The same as [`Self::reaches`] for one session. A user reaches only sessions of the same user.
+    /// Applies [`Self::can_access`] to a session. End users can access only their own sessions.
     pub(crate) fn may_act_on(&self, access: Access, session: &Session) -> bool {
         let is_of_user = !matches!(&self.who, Who::User(own, _) if own.user_id != session.user_id);
         is_of_user && self.reaches(access, &session.client_id, &session.audience)
     }
 
-    /// Whether the caller's revocation of a user ends this session. Applications that share their
-    /// users log a user out together.
+    /// Returns whether a user-wide revocation by this caller applies to `session`. Such revocations
+    /// span all applications in a user group.
     pub(crate) fn has_user_of(&self, state: &State, session: &Session) -> bool {
         self.may_act_on(Access::Sessions, session)
             || self.shares_users_with(state, &session.client_id)
     }
 
-    /// Whether the caller's revocation of a user counts in this application.
+    /// Returns whether a user-wide revocation by this caller applies to `application`.
     pub fn has_users_of(&self, state: &State, application: &str) -> bool {
         self.reaches(Access::Sessions, application, &[])
             || self.shares_users_with(state, application)
@@ -174,7 +166,7 @@ impl Caller {
             .is_some_and(|own| state.share_users(own, application))
     }
 
-    /// The API key; `None` for the root key, and on a route that takes none.
+    /// Returns the API key's record. The root key has none.
     pub fn api_key(&self) -> Option<&ApiKey> {
         match &self.who {
             Who::Key(key) => Some(key),
@@ -182,10 +174,7 @@ impl Caller {
         }
     }
 
-    /// Checks that the caller has a scope.
-    ///
-    /// # Errors
-    /// `Kind::InsufficientScope`, which names the scope.
+    /// Fails with `Kind::InsufficientScope` unless the caller has `scope`.
     pub fn need(&self, scope: ApiScope) -> Result<(), Problem> {
         if self.scopes.has(scope) {
             Ok(())

@@ -10,14 +10,14 @@ use curfew_platform::clock::wait;
 use curfew_state::State;
 use std::time::Duration;
 
-/// How long [`ReadConsistency::PreferStrict`] waits for a majority. This is well below
-/// `max_staleness`, so that the node is still fresh afterwards.
+/// How long [`ReadConsistency::PreferStrict`] waits for a quorum. This is well below
+/// `max_staleness`, so the node is still fresh afterward.
 const MAJORITY_WAIT_MAX: Duration = Duration::from_millis(400);
 
 /// How recent the state must be for a read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadConsistency {
-    /// Answered from memory, while the node is fresh (G3).
+    /// Served from memory while the node is fresh (G3).
     Local,
     /// Linearizable: includes every revocation that was acknowledged before the request (G2).
     Strict,
@@ -27,10 +27,10 @@ pub enum ReadConsistency {
 }
 
 impl ReadConsistency {
-    /// Reads the name of a level.
+    /// Parses a consistency level.
     ///
     /// # Errors
-    /// A field error that lists the levels.
+    /// Fails if the level is not `local` or `strict`.
     pub fn parse(text: Option<&str>, default: Self) -> Result<Self, Problem> {
         match text {
             None => Ok(default),
@@ -40,11 +40,8 @@ impl ReadConsistency {
         }
     }
 
-    /// Like [`Self::ready`]. Also returns whether the state includes every write that was
+    /// Like [`Self::ensure_readable`], but also returns whether the state includes every write
     /// acknowledged before the call.
-    ///
-    /// # Errors
-    /// As [`Self::ready`].
     async fn known(self, call: ServiceCall<'_>) -> Result<(Timestamp, bool), Problem> {
         let all = match self {
             Self::Local => false,
@@ -71,9 +68,8 @@ impl ReadConsistency {
         Ok((call.service.cluster.now(), all))
     }
 
-    /// Waits until the state may be read at this level, and returns the current time. The state
-    /// must be loaded after this call, never before it: freshness gained between the two would
-    /// prove nothing about the state that was loaded.
+    /// Waits until the state can be read at this level, and returns the current time. Read the
+    /// state only after this call, because the guarantee does not cover earlier reads.
     ///
     /// # Errors
     /// [`NodeStale`](crate::error::Kind::NodeStale) when the level cannot be guaranteed;
@@ -83,11 +79,11 @@ impl ReadConsistency {
         self.known(call).await.map(|(now, _)| now)
     }
 
-    /// Decides from the state at this level. A refusal that may be outdated is decided again after
-    /// a barrier: another node may have acknowledged a write that removes the cause (G10).
+    /// Runs `query` against the state at this level. If it fails in a way that stale state could
+    /// explain, it runs again after a barrier (G10).
     ///
     /// # Errors
-    /// The errors of `decide` and of [`Self::ready`].
+    /// Returns any error from `query` or [`Self::ensure_readable`].
     pub async fn decide<T>(
         self,
         call: ServiceCall<'_>,
@@ -110,7 +106,7 @@ impl ServiceCall<'_> {
     /// checks the caller's API key again. Does nothing on a node without a cluster.
     ///
     /// # Errors
-    /// When the key is not valid any more, or no majority answers.
+    /// Fails if the API key is no longer valid or no quorum responds.
     pub async fn catch_up(self) -> Result<(), Problem> {
         if self.service.cluster.cluster_id().is_none() {
             return Ok(());
@@ -126,11 +122,8 @@ impl ServiceCall<'_> {
         self.check_caller()
     }
 
-    /// The same if this node is not fresh. It would not know that the caller's API key was revoked, so
-    /// it must not propose a write.
-    ///
-    /// # Errors
-    /// As [`Self::catch_up`].
+    /// Catches up if this node is stale, then rechecks the caller. A stale node must not propose a
+    /// write, because it may have missed the revocation of the caller's API key.
     pub(crate) async fn catch_up_if_stale(self) -> Result<(), Problem> {
         if self.service.cluster.freshness().fresh {
             return self.check_caller();

@@ -12,22 +12,19 @@ use curfew_model::command::{Command, Selector, Start};
 use curfew_model::domain::{CONSOLE_CLIENT_ID, ROOT_KEY_NAME};
 use curfew_platform::random;
 
-/// The user id of a console's session is this and the id of the API key, or `root`.
+/// Prefix of a console session's user ID, followed by the API key ID or `root`.
 const USER_PREFIX: &str = "console:";
-/// `aud` of such a session.
+/// The `aud` claim of console sessions.
 pub const AUDIENCE: &str = "curfew-console";
-/// How long it lives, milliseconds.
 const TTL_MS: u64 = 8 * 60 * 60 * 1_000;
-/// After how long without a request it ends, milliseconds.
 const IDLE_TIMEOUT_MS: u64 = 30 * 60 * 1_000;
 
 impl Service {
-    /// Finds the caller that a token of the console stands for, and notes that the session was seen.
-    /// Another node may have opened the console a moment ago, so an unknown one is refused only after
-    /// a barrier (G10).
+    /// Identifies the caller by console token and updates the session's last-seen time. An unknown
+    /// token is rejected only after a barrier, because another node may have just issued it (G10).
     ///
     /// # Errors
-    /// As [`Self::console_caller`].
+    /// See [`Self::console_caller`].
     pub async fn identify_console(&self, token: &SessionToken) -> Result<Caller, Problem> {
         let hash = token.hash();
         if self.cluster.view().read().session_by_token(&hash).is_none() {
@@ -35,16 +32,16 @@ impl Service {
         }
         let caller = self.console_caller(token)?;
         let session = self.console_session(&hash)?;
-        // If this cannot be noted, the console ends earlier.
+        // A failure here only makes the session time out sooner.
         let _ = self.actors.seen(&session, self.cluster.now()).await;
         Ok(caller)
     }
 
-    /// The same by this node's state.
+    /// Identifies the caller by console token, using only local state.
     ///
     /// # Errors
-    /// When the session is unknown or has ended, its API key was replaced or revoked, or this node is
-    /// not fresh.
+    /// Fails if the session is unknown or has ended, its API key was replaced or revoked, or this
+    /// node is stale.
     pub fn console_caller(&self, token: &SessionToken) -> Result<Caller, Problem> {
         let session = self.console_session(&token.hash())?;
         let signed_in = session.user().strip_prefix(USER_PREFIX).unwrap_or_default();
@@ -68,10 +65,10 @@ impl Service {
 }
 
 impl ServiceCall<'_> {
-    /// Starts a session that stands for the caller's API key. The result shows its token.
+    /// Starts a console session for the caller's API key. The result contains the token.
     ///
     /// # Errors
-    /// When the write was not done, or its outcome is unknown.
+    /// Fails if the write was not applied or its outcome is unknown.
     pub async fn open_console(self) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::AdminRead)?;
         let key = self.caller.presented.ok_or_else(signed_out)?;
@@ -111,7 +108,7 @@ impl ServiceCall<'_> {
     /// Revokes the caller's console session.
     ///
     /// # Errors
-    /// If the caller is not a console session, or the same as [`Self::open_console`].
+    /// Fails if the caller has no console session or the write fails.
     pub async fn close_console(self) -> Result<AppliedWrite, Problem> {
         self.caller.need(ApiScope::AdminRead)?;
         let detail = "this request has no console cookie, so there is no session to sign out of";

@@ -23,13 +23,12 @@ use serde_json::Value;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The errors for a session token in the member for JWTs, and for a JWT in the member for session
-/// tokens.
+/// Error messages for a credential sent in the wrong field.
 pub const TOKEN_AS_JWT: &str = "session_jwt contains a session token; send it as session_token";
 pub const JWT_AS_TOKEN: &str = "session_token contains a JWT; send it as session_jwt";
 const USE_REFRESH: &str = "send the refresh token to /v1/sessions/refresh";
 
-/// A credential of a session. Tokens of Curfew and of applications are found by their hashes.
+/// A credential presented for a session. Tokens are looked up by hash.
 #[derive(Debug)]
 pub enum SessionCredential {
     Token(TokenHash),
@@ -37,10 +36,10 @@ pub enum SessionCredential {
 }
 
 impl SessionCredential {
-    /// Reads a session token or a JWT.
+    /// Parses a session token or a JWT.
     ///
     /// # Errors
-    /// [`Kind::TokenInvalid`] when the text begins like a session token, but is malformed.
+    /// [`Kind::TokenInvalid`] if `text` has the session token prefix but is malformed.
     pub fn read(text: &str) -> Result<Self, Problem> {
         if text.starts_with(SESSION_TOKEN_PREFIX) {
             return Self::token(text);
@@ -48,10 +47,10 @@ impl SessionCredential {
         Ok(hash_of_own(text).map_or_else(|_| Self::Jwt(text.to_owned()), Self::Token))
     }
 
-    /// Reads a session token: one that Curfew has made, or one that the application has chosen.
+    /// Parses a generated or application-supplied session token.
     ///
     /// # Errors
-    /// [`Kind::TokenInvalid`] when the text is not a session token.
+    /// [`Kind::TokenInvalid`] if `text` is not a session token.
     pub fn token(text: &str) -> Result<Self, Problem> {
         let own = SessionToken::parse(text).map(|token| token.hash());
         let malformed = |_| {
@@ -69,8 +68,7 @@ impl SessionCredential {
             .map_err(malformed)
     }
 
-    /// The name under which a response to the credential is kept. Session tokens are never stored,
-    /// only their hashes.
+    /// Returns the response cache key. Session tokens are never stored, only their hashes.
     pub fn name(&self) -> Cow<'_, str> {
         match self {
             Self::Token(hash) => URL_SAFE_NO_PAD.encode(hash.0).into(),
@@ -78,10 +76,10 @@ impl SessionCredential {
         }
     }
 
-    /// Verifies what can be verified without the session.
+    /// Runs the checks that don't require the session.
     ///
     /// # Errors
-    /// As `jwt::verify`.
+    /// See `jwt::verify`.
     pub async fn open(&self, service: &Service) -> Result<VerifiedCredential, Problem> {
         match self {
             Self::Token(hash) => Ok(VerifiedCredential::Token(*hash)),
@@ -90,15 +88,14 @@ impl SessionCredential {
     }
 }
 
-/// A credential after the checks that do not need the session.
+/// A credential that passed verification but has not been checked against its session.
 pub enum VerifiedCredential {
     Token(TokenHash),
     Jwt(VerifiedJwt),
 }
 
 impl VerifiedCredential {
-    /// Until when the credential is valid, if its session stays active. A session token is valid as
-    /// long as its session.
+    /// Returns when the credential itself expires. Session tokens last as long as their session.
     pub(crate) fn good_until(&self) -> Timestamp {
         match self {
             Self::Token(_) => Timestamp(u64::MAX),
@@ -106,9 +103,9 @@ impl VerifiedCredential {
         }
     }
 
-    /// The factors that the credential stands for, if the session has more. A session token stands
-    /// for the whole session. `rotates` returns whether a new factor replaces the session token. If
-    /// it does not, an old JWT stands for the whole session too.
+    /// Returns the factors that a JWT attests, if the session has gained more since it was issued.
+    /// Returns `None` if the credential covers all factors, which is the case for session tokens,
+    /// and for any JWT unless reauthentication rotates the token (`rotates_token`).
     pub(crate) fn lesser_factors(
         &self,
         session: &Session,
@@ -121,9 +118,8 @@ impl VerifiedCredential {
     }
 }
 
-/// Finds the session and checks the credential. If no session is found and this cluster's log has
-/// not reached the start that a JWT names, this cluster did not start the session, and the JWT is
-/// invalid.
+/// Looks up the session and validates the credential against it. A JWT whose `rev` is ahead of the
+/// log is reported as invalid, because this cluster cannot have started its session.
 pub(crate) async fn accept(
     call: ServiceCall<'_>,
     access: Access,
@@ -148,11 +144,10 @@ pub(crate) async fn accept(
     })
 }
 
-/// Checks a credential. The order of the errors is: invalid, session not found, session revoked or
-/// expired, JWT too old to be exchanged, too few or too old factors.
+/// Validates a credential against `state`. Errors take precedence in this order: invalid
+/// credential, unknown session, ended session, JWT too old to exchange, insufficient factors.
 ///
-/// The keyring is checked again together with the session: a key may have been withdrawn since the
-/// signature was checked.
+/// The keyring is rechecked because the key may have been withdrawn since signature verification.
 fn decide(
     state: &State,
     is_own: impl Fn(&Session) -> bool,
@@ -169,12 +164,12 @@ fn decide(
         VerifiedCredential::Token(token) => state.session_by_token(token),
         VerifiedCredential::Jwt(verified) => state.session(&verified.sid()),
     };
-    // A session of the console must not log a user in to an application.
+    // A console session must not log a user in to an application.
     let session = session
         .filter(|session| !session.is_of_console() && is_own(session))
         .ok_or_else(|| match presented {
-            // This node has applied the start of the session, so the record was deleted since,
-            // or the session is not the caller's.
+            // This node has applied the session's start, so either the record was deleted or the
+            // caller cannot access it.
             VerifiedCredential::Jwt(verified) if verified.rev <= state.last_applied() => {
                 unknown().mark_final()
             }
@@ -221,8 +216,8 @@ fn evaluate_all(
     )
 }
 
-/// Checks that a JWT describes this session. A JWT with a valid signature can still describe
-/// another session. For example, it was issued before the cluster was restored from a copy.
+/// Checks that a JWT's claims match `session`. A validly signed JWT can refer to a different
+/// session, for example if it predates a restore from backup.
 pub(crate) fn must_speak_of(verified: &VerifiedJwt, session: &Session) -> Result<(), Problem> {
     let same = verified.rev == session.rev
         && verified.user_id == session.user()
@@ -230,18 +225,17 @@ pub(crate) fn must_speak_of(verified: &VerifiedJwt, session: &Session) -> Result
     if same { Ok(()) } else { Err(jwt::invalid()) }
 }
 
-/// A session whose credential was accepted.
 pub struct AcceptedSession {
     pub session: Arc<Session>,
-    /// When it was found active.
+    /// When the session was confirmed to be active.
     pub at: Timestamp,
 }
 
-/// Finds the active session of a credential. An expired JWT is refused: this is for routes that
-/// neither exchange a JWT nor extend a session.
+/// Validates a credential, rejecting expired JWTs. Used by routes that neither exchange a JWT nor
+/// extend a session.
 ///
 /// # Errors
-/// As [`accept`], and [`Kind::TokenExpired`].
+/// [`Kind::TokenExpired`], or any error from [`validate`].
 pub(crate) async fn accept_unexpired(
     call: ServiceCall<'_>,
     access: Access,
@@ -267,7 +261,7 @@ pub(crate) async fn accept_unexpired(
     }
 }
 
-/// Whether a JWT is from before the last change that was to apply at once.
+/// Returns whether the JWT predates the last session update that revoked older JWTs.
 fn is_from_before_a_change(verified: &VerifiedJwt, session: &Session) -> bool {
     let knows = || verified.all.get("curfew_change").and_then(Value::as_u64);
     session.changed_at > 0 && knows().unwrap_or(0) < session.changed_at
@@ -276,9 +270,9 @@ fn is_from_before_a_change(verified: &VerifiedJwt, session: &Session) -> bool {
 /// Step-up requirements: what a caller can require beyond an active session (RFC 9470).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StepUp {
-    /// The highest age of the newest factor, seconds.
+    /// The maximum age of the newest factor.
     pub max_factor_age_seconds: Option<u64>,
-    /// The level that the factors must reach.
+    /// The minimum assurance level.
     pub required_acr: Option<Acr>,
 }
 
@@ -311,10 +305,10 @@ pub fn must_be_exchangeable(
     Err(Problem::new(Kind::JwtTooOld, detail))
 }
 
-/// Checks the factors that a credential stands for against the step-up requirements.
+/// Checks `factors` against the step-up requirements.
 ///
 /// # Errors
-/// [`Kind::Reauthenticate`], whose challenge names the requirements.
+/// [`Kind::Reauthenticate`], with the requirements in its challenge.
 pub(crate) fn must_satisfy(
     step_up: &StepUp,
     factors: &[Factor],

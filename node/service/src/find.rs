@@ -13,33 +13,34 @@ use curfew_state::State;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-/// How many sessions with one user id a list visits at most. They may be of other applications.
+/// Maximum number of a user's sessions to scan per listing, including other applications' sessions.
 const VISITED_MAX: usize = 10_000;
-/// The most devices of a user that are looked at, the newest ones.
+/// Maximum number of devices listed per user. The newest take priority.
 const DEVICES_MAX: usize = 1_000;
 
-/// A session, and its status when it was read.
+/// A session and its status at the time it was read.
 pub struct FoundSession {
     pub session: Arc<Session>,
     pub status: SessionStatus,
 }
 
 impl FoundSession {
-    /// Reads the status from the state: a wide revocation ends a session before its record says so.
+    /// Computes the status from `state`, because a bulk revocation takes effect before the
+    /// session's record is updated.
     pub fn new(state: &State, session: Arc<Session>, now: Timestamp) -> Self {
         let status = state.session_status(&session, now);
         Self { session, status }
     }
 }
 
-/// Some sessions of a user, and the start index after which more may follow.
+/// One page of a user's sessions, with the cursor for the next page.
 pub struct FoundPage {
     pub sessions: Vec<FoundSession>,
     pub next_after: Option<LogIndex>,
 }
 
 impl ServiceCall<'_> {
-    /// The session with this id.
+    /// Looks up a session by ID.
     ///
     /// # Errors
     /// [`Kind::UnknownSession`].
@@ -53,7 +54,7 @@ impl ServiceCall<'_> {
         self.own_by_id(state, id, now)
     }
 
-    /// The same for an operation that has checked its own scope.
+    /// Looks up a session by ID. The calling operation must check the API scope itself.
     pub(crate) fn own_by_id(
         self,
         state: &State,
@@ -68,7 +69,7 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// The newest of the caller's sessions that had this token.
+    /// Returns the newest accessible session with this token.
     ///
     /// # Errors
     /// [`Kind::UnknownSession`].
@@ -87,10 +88,10 @@ impl ServiceCall<'_> {
         Ok(FoundSession::new(state, session, now))
     }
 
-    /// At most `limit` sessions of a user, oldest first.
+    /// Returns up to `limit` of a user's sessions, oldest first.
     ///
     /// # Errors
-    /// When the caller lacks the scope.
+    /// Fails if the caller lacks `sessions:read`.
     pub fn sessions_of_user(
         self,
         state: &State,
@@ -129,11 +130,11 @@ impl ServiceCall<'_> {
         })
     }
 
-    /// The active sessions of the user who calls: the calling one, then the others, the last used
-    /// one first.
+    /// Returns the calling user's active sessions, starting with the current one. The rest are
+    /// ordered by most recent use.
     ///
     /// # Errors
-    /// When the calling session has ended.
+    /// Fails if the caller's session has ended.
     pub fn devices(self, state: &State, now: Timestamp) -> Result<Vec<Arc<Session>>, Problem> {
         let own = self.calling_session(state, now)?;
         let mut found = state.newest_sessions_of_user(own.user(), now, VISITED_MAX);
@@ -144,10 +145,11 @@ impl ServiceCall<'_> {
         Ok(found)
     }
 
-    /// The users whose ids the caller may learn from the feed; `None`: all.
+    /// Returns the user group whose IDs the caller may see in the feed, or `None` if it may see
+    /// all.
     ///
     /// # Errors
-    /// When the caller's application was removed a moment ago.
+    /// Fails if the caller's application was just removed.
     pub fn known_users(self) -> Result<Option<UserGroup>, Problem> {
         let Some(name) = self.caller.added_application() else {
             return Ok(None);
@@ -165,10 +167,10 @@ impl ServiceCall<'_> {
         users.map(Some).ok_or_else(gone)
     }
 
-    /// Looks up the calling user's session in this state.
+    /// Looks up the calling user's session.
     ///
     /// # Errors
-    /// If the session has ended since the call was admitted, or the caller is not a user.
+    /// Fails if the session has ended since the call was admitted, or the caller is not a user.
     pub fn calling_session(self, state: &State, now: Timestamp) -> Result<Arc<Session>, Problem> {
         match (&self.caller.who, &self.caller.token) {
             (Who::User(..), Some(token)) => super::identify::user_session(state, token, now),
@@ -180,7 +182,6 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error for an id that no session has.
 pub(crate) fn unknown(id: SessionId) -> Problem {
     Problem::new(
         Kind::UnknownSession,
@@ -188,10 +189,10 @@ pub(crate) fn unknown(id: SessionId) -> Problem {
     )
 }
 
-/// Reads a session id.
+/// Parses a session ID.
 ///
 /// # Errors
-/// [`Kind::UnknownSession`] for a malformed id, because no session has it.
+/// [`Kind::UnknownSession`] if the ID is malformed.
 pub fn id_of(text: &str) -> Result<SessionId, Problem> {
     text.parse().map_err(|error| {
         Problem::new(
@@ -201,8 +202,8 @@ pub fn id_of(text: &str) -> Result<SessionId, Problem> {
     })
 }
 
-/// Reads the id of a session to revoke. A malformed id becomes one that no session has, so the
-/// revocation ends nothing, as for any unknown id.
+/// Parses the ID of a session to revoke. A malformed ID maps to an unused placeholder, so revoking
+/// it is a no-op, as for any unknown ID.
 pub fn id_or_nobodys(text: &str) -> SessionId {
     text.parse()
         .unwrap_or_else(|_| SessionId(tokens::nobodys_id(text)))

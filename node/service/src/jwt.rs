@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::service::jwt";
 
-/// The keys that this node signs and verifies with.
+/// Returns this node's signing keys.
 ///
 /// # Errors
 /// [`Kind::NotFormed`] until the cluster has formed; [`Kind::SigningKeysClosed`] when this node cannot
@@ -34,12 +34,12 @@ pub fn why_without_keys(service: &Service) -> &'static str {
     }
 }
 
-/// Verifies the JWT of a session. An expired JWT is accepted. This node may have an old keyring,
-/// policy or clock. So it decides some refusals again after a barrier (G10).
+/// Verifies a session JWT, allowing expired ones. Failures that a stale keyring, policy, or clock
+/// could cause are rechecked after a barrier (G10).
 ///
 /// # Errors
-/// [`Kind::TokenInvalid`], with the same text for every cause: only the log and the metrics name
-/// the cause. [`Kind::NodeStale`] when the barrier fails.
+/// [`Kind::TokenInvalid`] if verification fails; the cause appears only in logs and metrics.
+/// [`Kind::NodeStale`] if the barrier fails.
 pub(crate) async fn verify(service: &Service, jwt: &str) -> Result<VerifiedJwt, Problem> {
     let mut proven = examine(service, jwt, None)?;
     if proven.as_ref().is_err_and(may_be_lifted) {
@@ -61,11 +61,11 @@ fn may_be_lifted(refused: &VerifyError) -> bool {
     )
 }
 
-/// Verifies a JWT and returns the detailed result. An expired JWT is not an error. `audience` is
-/// the audience that the JWT must have; `None` accepts any.
+/// Verifies a JWT and returns the detailed result. Expired JWTs are allowed. If `audience` is
+/// `None`, any audience is accepted.
 ///
 /// # Errors
-/// As [`keys`].
+/// See [`signing_keys`].
 pub fn examine(
     service: &Service,
     jwt: &str,
@@ -86,8 +86,8 @@ pub fn examine(
     let expect = expect(&service.cluster.view().read(), first, audience, now_ms);
     let mut examined = Err(VerifyError::Jwt(JwtError::Issuer));
     for issuer in &issuers {
-        // If this node minted the JWT itself, it recognizes the bytes. This replaces only the check
-        // of the signature.
+        // A byte-for-byte match with a JWT that this node minted skips the signature check. All
+        // other checks still apply.
         examined = keys
             .inspect(jwt, Expect { issuer, ..expect })
             .and_then(|unproven| {
@@ -106,7 +106,7 @@ pub fn examine(
     Ok(examined)
 }
 
-/// The error for every JWT that cannot be verified.
+/// Returns the generic error for a JWT that fails verification.
 pub(crate) fn invalid() -> Problem {
     Problem::new(
         Kind::TokenInvalid,
@@ -114,7 +114,7 @@ pub(crate) fn invalid() -> Problem {
     )
 }
 
-/// The issuers whose JWTs are accepted, the current one first.
+/// Returns the accepted issuers, starting with the current one.
 fn issuers(state: &State) -> impl Iterator<Item = &str> {
     state.issuer().into_iter().chain(state.earlier_issuers())
 }
@@ -139,7 +139,6 @@ fn expect<'a>(
     }
 }
 
-/// The cause as the label of a metric.
 fn reason(cause: &VerifyError) -> &'static str {
     let jwt = match cause {
         VerifyError::UnknownKey | VerifyError::RetiredKey => return "unknown_key",

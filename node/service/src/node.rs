@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{RwLock, Semaphore};
 
-/// The keys that this node signs and verifies with. Empty until the cluster has formed; replaced
-/// whenever the keyring changes.
+/// This node's signing keys. Empty until the cluster has formed, and replaced whenever the keyring
+/// changes.
 pub type SigningKeySource = Arc<ArcSwapOption<SigningKeys>>;
 
 /// The session service of a node.
@@ -27,13 +27,13 @@ pub struct Service {
     pub keys: SigningKeySource,
     pub clock: Clock,
     pub secrets: Arc<SecretRing>,
-    /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
+    /// The hash of the root key in this node's configuration, valid until the cluster has formed.
     pub own_root: Option<SecretHash>,
-    /// Where the values of an application without fields of its own have the user.
+    /// Default paths to the user ID in stored values, for applications that configure none.
     pub user_fields: Arc<[String]>,
-    /// Limits the calls with an unknown API key that wait for a barrier.
+    /// Limits how many calls with an unknown API key can wait for a barrier.
     pub unknown_keys: Semaphore,
-    /// The applications whose lifetimes the log has reported as cut, with the setting that cuts them.
+    /// The (application, setting) pairs for which a capped lifetime has already been logged.
     pub reported_cuts: Mutex<BTreeSet<(String, &'static str)>>,
     pub refusals: RefusalCounts,
     pub key_locks: KeyLocks,
@@ -44,7 +44,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Whether the node is shutting down.
+    /// Returns whether the node is shutting down.
     pub fn draining(&self) -> bool {
         self.draining.load(Ordering::Acquire)
     }
@@ -53,7 +53,7 @@ impl Service {
         self.draining.store(true, Ordering::Release);
     }
 
-    /// Refuses while this node may be further behind than `max_staleness` (G3).
+    /// Checks that this node is at most `max_staleness` behind (G3).
     ///
     /// # Errors
     /// [`Kind::NodeStale`].
@@ -93,15 +93,16 @@ impl Default for KeyLocks {
     }
 }
 
-/// Bounds what the tokens of providers cost this node.
+/// Limits the resources spent on identity provider tokens.
 pub struct ProviderLimits {
-    /// Logouts that wait for their commit.
+    /// Limits the verified logouts waiting to be committed.
     pub(crate) proven: Semaphore,
-    /// When the node last wrote a note (`true`) or a log line (`false`) about a provider.
+    /// When each provider's status was last recorded (`true`) or logged (`false`).
     pub(crate) reported: Mutex<BTreeMap<(LogIndex, bool), BootTime>>,
-    /// A minute since the boot, and how many unverified logouts of each provider the node gave up in it.
+    /// The current minute since boot, and the number of unverified logouts abandoned per provider
+    /// in that minute.
     pub(crate) given_up: Mutex<(u64, BTreeMap<String, u32>)>,
-    /// Each logout that is not done holds a read lock.
+    /// Each in-flight logout holds a read lock, so that shutdown can wait for it.
     pub(crate) unfinished: RwLock<()>,
 }
 

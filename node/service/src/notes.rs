@@ -1,4 +1,5 @@
-//! Records the information that confirmed revocations need: unbounded verifiers and receipts.
+//! Stores what revocation confirmations depend on: receipts, and which verifiers accept tokens
+//! while stale.
 
 use crate::error::{Problem, problems};
 use crate::write::propose_as_node;
@@ -12,13 +13,13 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::sessions::keep_receipt";
 
-/// How long to wait before a [`NoteAccepting`] that was not applied is proposed again.
 const NOTE_AGAIN: Duration = Duration::from_millis(500);
-/// How often the write of a receipt is tried. The tries outlast an election.
+/// Enough attempts to outlast a leader election.
 const TRIES_MAX: usize = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Checks that the state can note one more API key whose verifiers accept while stale.
+/// Checks that the state has capacity for another API key whose verifiers accept tokens while
+/// stale.
 pub fn room_for_accepting(cluster: &Cluster, key_name: &str) -> Result<(), Problem> {
     let state = cluster.view().read();
     if state.accepting_of(key_name).is_none() && state.accepting().count() >= ACCEPTING_KEYS_MAX {
@@ -29,10 +30,10 @@ pub fn room_for_accepting(cluster: &Cluster, key_name: &str) -> Result<(), Probl
     Ok(())
 }
 
-/// Notes in the replicated state that a verifier accepts while stale, and for how long, as soon as
-/// there is a leader. So every node can name the verifier's API key, even if this node fails. Until
-/// then the hub does not tell the verifier that the node is fresh. This function returns only if
-/// the note is refused. That ends the stream, and the next request to open it gets the reason.
+/// Replicates how long a verifier accepts tokens while stale, so that any node can report its API
+/// key even if this node fails. Until that write is applied, the hub does not report this node as
+/// fresh to the verifier. Returns only if the write is rejected, which closes the stream; the
+/// verifier gets the reason when it reconnects.
 pub async fn note_accepting(cluster: Cluster, key_name: String, verifier: Option<StaleMode>) {
     if let Some(StaleMode::Accept {
         seconds: accept_seconds,

@@ -4,15 +4,14 @@ use crate::json::is_jwt;
 use curfew_crypto::tokens::{API_KEY_PREFIX, hash_of_presented};
 use curfew_model::domain::{SESSION_ID_PREFIX, SESSION_TOKEN_PREFIX, TokenHash};
 
-/// The fewest characters. An id of 20 random characters cannot be guessed.
+/// A random token of this length cannot be guessed.
 pub const OWN_TOKEN_CHARS_MIN: usize = 20;
-/// The most characters.
 pub const OWN_TOKEN_CHARS_MAX: usize = 256;
 
-/// Other credentials and ids begin like this. An application that sends one has mistaken a value.
+/// Prefixes of Curfew's own credentials and IDs. A custom token with one of these was sent by
+/// mistake.
 const RESERVED: [&str; 3] = [SESSION_TOKEN_PREFIX, API_KEY_PREFIX, SESSION_ID_PREFIX];
 
-/// The error for a string that is not a well-formed session token.
 pub const MALFORMED_TOKEN: &str = "the session token is malformed; it must be cft_ followed by 43 base64url characters, or the 20 to 256 visible characters that your application has chosen";
 
 /// Why a string is not a valid application-supplied token. The error never quotes the string.
@@ -30,10 +29,7 @@ pub enum InvalidOwnToken {
     Jwt,
 }
 
-/// The hash of a session token that an application has chosen.
-///
-/// # Errors
-/// Which rule the text breaks.
+/// Validates and hashes an application-supplied session token.
 pub fn hash_of_own(text: &str) -> Result<TokenHash, InvalidOwnToken> {
     if !(OWN_TOKEN_CHARS_MIN..=OWN_TOKEN_CHARS_MAX).contains(&text.len())
         || !text.bytes().all(|byte| byte.is_ascii_graphic())

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The bytes of all tokens that wait for keys. Each key set has an equal share, so forged tokens for
-/// one provider take no place from another.
+/// Memory budget for tokens that are waiting for keys. It is split evenly across key sets, so
+/// forged tokens for one provider cannot starve another.
 const WAITING_MAX_BYTES: usize = 32 << 20;
-/// The share of a key set among very many.
+/// The minimum budget per key set.
 const SHARE_MIN_BYTES: usize = 128 << 10;
-/// What a token that waits for keys costs at least.
+/// The minimum size charged for each waiting token.
 const TOKEN_MIN_BYTES: usize = 2 << 10;
 
 /// The two kinds of tokens that a provider pushes.
@@ -24,22 +24,22 @@ pub enum TokenKind {
     Signal,
 }
 
-/// Whose keys they are.
+/// Identifies an issuer's key set and where to fetch it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeySource {
     pub kind: TokenKind,
     pub issuer: String,
-    /// Where the metadata is, if not below the issuer.
+    /// Overrides the issuer's well-known metadata URL.
     pub metadata_url: Option<String>,
-    /// Where the keys are, if not where the metadata says.
+    /// Overrides the `jwks_uri` in the metadata.
     pub keys_url: Option<String>,
 }
 
-/// What an issuer publishes.
 pub struct Published {
-    /// The issuer as its tokens have it. It may differ from the one asked for by a last slash.
+    /// The issuer as it appears in tokens. It may differ from the requested issuer by a trailing
+    /// slash.
     pub issuer: String,
-    /// `None` if no metadata was read.
+    /// `None` if no metadata document was fetched.
     pub announces_logout: Option<bool>,
     pub keys: ForeignKeys,
 }
@@ -60,7 +60,8 @@ impl KeySource {
         })
     }
 
-    /// A named URL of the keys also serves the signals of the same issuer.
+    /// Creates the source for a signal stream. It reuses the configured key set URL if logins have
+    /// the same issuer.
     #[must_use]
     pub fn of_signals(issuer: &str, login_issuer: &str, urls: &ProviderUrls) -> Self {
         Self {
@@ -69,7 +70,7 @@ impl KeySource {
         }
     }
 
-    /// An issuer that has its metadata at the well-known place.
+    /// Creates a source that uses the issuer's well-known metadata URL.
     #[must_use]
     pub fn usual(kind: TokenKind, issuer: String) -> Self {
         Self {
@@ -80,10 +81,10 @@ impl KeySource {
         }
     }
 
-    /// Fetches the metadata, then the keys. If only the URL of the keys is named, it needs no metadata.
+    /// Fetches the metadata, then the keys. Skips the metadata if only `keys_url` is set.
     ///
     /// # Errors
-    /// A sentence for the operator.
+    /// Returns a message for the operator.
     pub async fn fetch(&self, outbound: &Outbound) -> Result<Published, String> {
         let base = self.issuer.trim_end_matches('/');
         let keys = async |url: &str, what: &str| {
@@ -117,7 +118,8 @@ impl KeySource {
         })
     }
 
-    /// Shared Signals put the well-known name before the path of the issuer. Some transmitters append it.
+    /// Fetches the metadata document. Shared Signals inserts the well-known path before the
+    /// issuer's path, but some transmitters append it, so both forms are tried.
     async fn metadata(
         &self,
         outbound: &Outbound,
@@ -141,7 +143,7 @@ impl KeySource {
     }
 }
 
-/// The keys of all issuers.
+/// The key cache for all issuers.
 #[derive(Default)]
 pub struct ProviderKeys(pub(crate) Mutex<BTreeMap<KeySource, Arc<KeySet>>>);
 
@@ -150,7 +152,8 @@ impl ProviderKeys {
         lock(&self.0).entry(source.clone()).or_default().clone()
     }
 
-    /// Lets a token of this size wait for keys; `None` if too many wait for these keys.
+    /// Reserves memory for a token that is waiting for keys. Returns `None` if the key set's budget
+    /// is exhausted.
     pub(crate) fn waiting_place(&self, source: &KeySource, bytes: usize) -> Option<WaitingPlace> {
         let (set, bytes) = (self.key_set(source), bytes.max(TOKEN_MIN_BYTES));
         let share = (WAITING_MAX_BYTES / lock(&self.0).len().max(1)).max(SHARE_MIN_BYTES);
@@ -159,7 +162,7 @@ impl ProviderKeys {
     }
 }
 
-/// Counts a token as waiting until it is dropped.
+/// A waiting token's memory reservation, released on drop.
 pub(crate) struct WaitingPlace {
     set: Arc<KeySet>,
     bytes: usize,
@@ -174,31 +177,28 @@ impl Drop for WaitingPlace {
 #[derive(Default)]
 pub(crate) struct KeySet {
     pub(crate) known: Mutex<KnownKeys>,
-    /// One fetch runs at a time.
     pub(crate) turn: tokio::sync::Mutex<()>,
     waiting_bytes: AtomicUsize,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct KnownKeys {
-    /// The keys, and when their fetch began.
+    /// The keys and the time their fetch started.
     pub(crate) keys: Option<(Arc<ForeignKeys>, BootTime)>,
     pub(crate) tried_at: Option<BootTime>,
-    /// When a token last caused a fetch.
+    /// When a token last triggered a fetch.
     pub(crate) asked_at: Option<BootTime>,
     /// Why the last fetch failed.
     pub(crate) error: Option<String>,
 }
 
-/// Whether a provider has signed a token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Signature {
     Valid,
-    /// Not by keys that were fetched after the token came.
+    /// No key matches, and the keys were fetched after the token arrived.
     Invalid,
-    /// Not by the keys of this node, which may be outdated.
+    /// No cached key matches, but the cache may be outdated.
     Doubtful,
-    /// This node cannot fetch the keys.
     Unknown,
 }
 
@@ -206,11 +206,11 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A token that may wait for keys. Its signature is checked once for each successful fetch.
+/// Verifies a token's signature at most once per successful key fetch.
 pub(crate) struct SignatureCheck<'a> {
     jwt: &'a ForeignJwt,
     arrived: BootTime,
-    /// When the last keys that did not fit were fetched.
+    /// The fetch time of the last key set that failed to verify the token.
     refused_by: Option<BootTime>,
 }
 

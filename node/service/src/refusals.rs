@@ -10,14 +10,15 @@ use std::sync::{Mutex, PoisonError};
 
 const LOG_TARGET: &str = "curfew_api::service::refusals";
 
-/// For how long after the last refusal it is reported, milliseconds.
+/// How long a rejection is reported after it last occurred.
 const REPORTED_MS: u64 = 24 * 3_600_000;
-/// The most kinds of refusals in a report. The metric has all.
+/// Maximum number of entries in a report. The metric is not limited.
 const REPORTED_MAX: usize = 200;
-/// How many different errors are kept for one application and kind. Any others share one entry.
+/// Maximum number of distinct errors per application and kind. The rest share one entry.
 const DISTINCT_MAX: usize = 16;
 
-/// The name of the connections of `curfew doctor`. It provokes refusals, and reports them itself.
+/// The client name of `curfew doctor`, which triggers rejections on purpose and reports them
+/// itself.
 pub const DOCTOR_CLIENT_NAME: &str = "curfew-doctor";
 
 /// The rejections by application, kind, and unsupported command or script.
@@ -29,7 +30,8 @@ struct Counted {
     refused: RefusedCommands,
 }
 
-/// The versions of the policy and of the application's fields. A change may have removed the cause.
+/// The versions of the policy and the application's field settings. Changing either may fix the
+/// cause of a rejection.
 type SettingsVersion = (u64, LogIndex);
 
 fn settings_version(state: &State, application: &str) -> SettingsVersion {
@@ -38,7 +40,7 @@ fn settings_version(state: &State, application: &str) -> SettingsVersion {
 }
 
 impl RefusalCounts {
-    /// Counts a refusal, and logs the first one of its kind. `error` must have no key and no value.
+    /// Counts a rejection and logs the first of its kind. `error` must not contain keys or values.
     pub fn note(&self, cluster: &Cluster, application: &str, kind: RefusalKind, error: &str) {
         metrics::counter!(names::REDIS_REFUSALS_TOTAL, "application" => application.to_owned(), "kind" => kind.name())
             .increment(1);
@@ -52,7 +54,7 @@ impl RefusalCounts {
         }
     }
 
-    /// Keeps a refusal for the findings, and returns whether it is the first one of its kind.
+    /// Stores a rejection for the findings report. Returns whether it is the first of its kind.
     pub(crate) fn remember(
         &self,
         cluster: &Cluster,
@@ -89,7 +91,7 @@ impl RefusalCounts {
         is_first
     }
 
-    /// The refusals of the last day, unless the settings have changed since.
+    /// Returns the last 24 hours of rejections, except those whose settings have since changed.
     #[must_use]
     pub fn recent(&self, cluster: &Cluster) -> Vec<RefusedCommands> {
         let now = cluster.now();

@@ -30,13 +30,13 @@ pub struct EncryptedCount {
 }
 
 impl EncryptedCount {
-    /// The kind, in words.
+    /// Returns the kind in human-readable form.
     #[must_use]
     pub fn what(&self) -> String {
         self.kind.replace('_', " ")
     }
 
-    /// Says what cannot be decrypted; `None` if everything can.
+    /// Describes the values that cannot be decrypted, if there are any.
     #[must_use]
     pub fn unreadable_text(&self) -> Option<String> {
         let ids: Vec<&str> = self.missing_secret_ids.iter().map(String::as_str).collect();
@@ -51,7 +51,7 @@ impl EncryptedCount {
     }
 }
 
-/// Counts the values of every kind. Without a ring, all are unreadable.
+/// Counts the encrypted values of each kind. If `ring` is `None`, all count as unreadable.
 pub fn count(
     ring: Option<&SecretRing>,
     read: impl Fn(EncryptedKind, u64) -> EncryptedSlice,
@@ -78,7 +78,7 @@ pub fn count(
     EncryptedKind::ALL.iter().map(count_kind).collect()
 }
 
-/// All values of one kind.
+/// Iterates over all encrypted values of one kind.
 pub fn values(read: impl Fn(u64) -> EncryptedSlice) -> impl Iterator<Item = Encrypted> {
     let mut next = Some(0);
     let slices = std::iter::from_fn(move || {
@@ -89,8 +89,8 @@ pub fn values(read: impl Fn(u64) -> EncryptedSlice) -> impl Iterator<Item = Encr
     slices.flatten()
 }
 
-/// The next command of a rewrap, and the place at which to continue when it is applied. `None` if
-/// nothing from the place `from` on needs one.
+/// Returns the next rewrap command and the position to resume from, or `None` if no values at or
+/// after `from` need re-encrypting.
 pub fn next_command(
     ring: &SecretRing,
     kind: EncryptedKind,
@@ -99,7 +99,7 @@ pub fn next_command(
 ) -> Option<(Reseal, u64)> {
     let resealed = |value: &Encrypted| {
         let old = Some(&value.sealed).filter(|old| old.secret_id != ring.first_id())?;
-        // `count` reports a value that cannot be decrypted.
+        // Skip values that cannot be decrypted; `count` reports them.
         let bytes = ring.decrypt(&value.owner, old).ok()?;
         Some(Resealed {
             place: value.place,
@@ -120,7 +120,7 @@ pub fn next_command(
     }
 }
 
-/// Rewraps a restored state, which no node uses yet. Returns what it has afterwards.
+/// Rewraps a restored state before any node uses it, and returns the resulting counts.
 pub fn rewrap_restored(ring: &SecretRing, state: &mut State) -> Vec<EncryptedCount> {
     let now = state.last_at();
     for &kind in EncryptedKind::ALL {

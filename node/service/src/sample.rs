@@ -1,9 +1,8 @@
-//! A session for the tests of this crate and of `curfew-http`.
+//! A session fixture shared with the `curfew-http` tests.
 
 use curfew_model::domain::{Factor, Session, SessionId, Timestamp, TokenHash};
 
-/// Started at 1 s, with a lifetime of one hour and an idle timeout of ten
-/// minutes.
+/// Returns a session that started at 1 s, with a one-hour lifetime and a ten-minute idle timeout.
 pub(crate) fn session() -> Session {
     Session {
         id: SessionId([1; 16]),

@@ -1,4 +1,4 @@
-//! Scopes: what an API key may do.
+//! API key scopes.
 
 use curfew_model::domain::{NEW_KEY_AT_LOGIN, OF_APPLICATION, OWN_SESSIONS};
 use std::fmt;
@@ -6,29 +6,28 @@ use std::fmt;
 /// One permission of an API key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ApiScope {
-    /// Authenticate, show and list sessions.
+    /// Authenticate, get, and list sessions.
     SessionsRead,
-    /// Start, change and extend sessions.
+    /// Start, update, and extend sessions.
     SessionsWrite,
-    /// End sessions.
+    /// Revoke sessions.
     SessionsRevoke,
     /// List and follow revocations.
     RevocationsRead,
-    /// Show the cluster, its nodes and its settings.
+    /// View the cluster, its nodes, and its settings.
     AdminRead,
-    /// Change the policy and the API keys, transfer the leadership, build snapshots.
+    /// Change the policy and API keys, transfer leadership, and build snapshots.
     AdminWrite,
-    /// Form the cluster, add and remove members.
+    /// Form the cluster, and add or remove members.
     AdminMembers,
     /// Rotate, withdraw and rewrap signing keys.
     AdminKeys,
 }
 
-/// Stands for a scope that this release does not know, because a newer release granted it.
+/// Placeholder name for a scope that only a newer release recognizes.
 const UNKNOWN: &str = "of a newer release";
 
 impl ApiScope {
-    /// All scopes.
     pub const ALL: [Self; 8] = [
         Self::SessionsRead,
         Self::SessionsWrite,
@@ -40,7 +39,7 @@ impl ApiScope {
         Self::AdminKeys,
     ];
 
-    /// The name that callers and challenges use.
+    /// Returns the name used in the API and in authentication challenges.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -57,14 +56,13 @@ impl ApiScope {
 }
 
 impl ApiScope {
-    /// The scope of this name, if there is one.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.name() == name)
     }
 
-    /// The number of the scope's bit in a stored API key. These numbers are a storage format: none
-    /// is ever changed or reused.
+    /// Returns the scope's bit position. These values are persisted, so they must never be changed
+    /// or reused.
     fn number(self) -> u8 {
         match self {
             Self::SessionsRead => 0,
@@ -85,53 +83,47 @@ impl fmt::Display for ApiScope {
     }
 }
 
-/// A set of scopes, as the replicated state stores it for an API key.
+/// A set of scopes, stored as a bitmask.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ApiScopes(u32);
 
 impl ApiScopes {
-    /// All scopes, also those of later releases. The root key has them.
+    /// All scopes, including those added by future releases. Used for the root key.
     pub const ALL: Self = Self(u32::MAX);
-    /// No scope.
     pub const NONE: Self = Self(0);
 
-    /// The set with these bits. Bits that only a newer release knows are kept.
+    /// Creates a set from a bitmask, preserving unknown bits.
     #[must_use]
     pub fn of_bits(bits: u32) -> Self {
         Self(bits)
     }
 
-    /// The bits that are stored.
     #[must_use]
     pub fn bits(self) -> u32 {
         self.0
     }
 
-    /// Whether the scope is in the set.
     #[must_use]
     pub fn has(self, scope: ApiScope) -> bool {
         self.0 & Self::bit(scope) != 0
     }
 
-    /// Whether the set has a scope that begins with `admin`.
+    /// Returns whether the set contains any `admin:` scope.
     pub fn has_admin(self) -> bool {
         self.names().iter().any(|name| name.starts_with("admin:"))
     }
 
-    /// The set and the scope.
     #[must_use]
     pub fn with(self, scope: ApiScope) -> Self {
         Self(self.0 | Self::bit(scope))
     }
 
-    /// The set without the scope.
     #[must_use]
     pub fn without(self, scope: ApiScope) -> Self {
         Self(self.0 & !Self::bit(scope))
     }
 
-    /// The names of the scopes in the set, in the order of [`ApiScope::ALL`]. Scopes of a newer
-    /// release are left out.
+    /// Returns the scope names in [`ApiScope::ALL`] order, omitting unknown scopes.
     #[must_use]
     pub fn names(self) -> Vec<&'static str> {
         ApiScope::ALL
@@ -141,8 +133,8 @@ impl ApiScopes {
             .collect()
     }
 
-    /// The first scope of `wanted` that this set lacks; `None` if it has them all. `OWN_SESSIONS`,
-    /// `OF_APPLICATION` and `NEW_KEY_AT_LOGIN` are restrictions, not scopes.
+    /// Returns the first scope in `required` that is missing from this set. Ignores bits that are
+    /// restrictions rather than scopes.
     #[must_use]
     pub fn first_lacking(self, wanted: Self) -> Option<&'static str> {
         let lacking =

@@ -15,24 +15,24 @@ use curfew_telemetry::names;
 
 const LOG_TARGET: &str = "curfew_api::service::write";
 
-/// After how long a write under a key is given up, milliseconds. `apply` refuses it before that, so
-/// it cannot overtake the next one.
+/// Timeout for a write to a stored key. `apply` starts rejecting the write before this elapses, so
+/// a timed-out write cannot overwrite a later one.
 const STORED_WAIT_MAX_MS: u64 = 2_000;
 
-/// Proposes a command that no caller's deadline or idempotency key applies to.
+/// Proposes a command on the node's own behalf, without a caller's deadline or idempotency key.
 ///
 /// # Errors
-/// When the command was not applied, or its outcome is unknown.
+/// Fails if the command was not applied or its outcome is unknown.
 pub async fn propose_as_node(cluster: &Cluster, command: Command) -> Result<Done, ProposeError> {
     cluster.propose(random::command_id(), command).await
 }
 
 impl ServiceCall<'_> {
-    /// Proposes a command under the caller's idempotency key. `shown` is the secret that the response
-    /// shows. It is stored encrypted, so that the response to a retry can show it again.
+    /// Proposes a command with the caller's idempotency key. If the response will contain a
+    /// `secret`, it is stored encrypted so that a retry can return it again.
     ///
     /// # Errors
-    /// When the command was not applied, or its outcome is unknown.
+    /// Fails if the command was not applied or its outcome is unknown.
     pub async fn propose(
         self,
         command: Command,
@@ -55,7 +55,7 @@ impl ServiceCall<'_> {
             .propose_until(deadline, id, command, name)
             .await?;
         match done.outcome {
-            // The first version of a stored value is that of a new session.
+            // Version 1 of a stored value means that a new session started.
             Outcome::Session(_) | Outcome::Count(1) if is_start => {
                 metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(1);
             }
@@ -67,10 +67,7 @@ impl ServiceCall<'_> {
         Ok(done)
     }
 
-    /// Like [`Self::propose`]; a refusal by `apply` is an error too.
-    ///
-    /// # Errors
-    /// When the command changed nothing, or its outcome is unknown.
+    /// Like [`Self::propose`], but also treats a rejection by `apply` as an error.
     pub async fn write(
         self,
         command: Command,
@@ -80,7 +77,7 @@ impl ServiceCall<'_> {
         Ok(AppliedWrite::from_done(done)?.showing(shown))
     }
 
-    /// Proposes a revocation. The operation has checked that the caller may end these sessions.
+    /// Proposes a revocation. The calling operation must have checked access to the sessions.
     pub(crate) async fn revoke(
         self,
         selector: Selector,
@@ -94,8 +91,9 @@ impl ServiceCall<'_> {
         self.write(Command::Revoke(revoke), None).await
     }
 
-    /// The time that a command has. Commands of operators may follow long work of the same call, and
-    /// those that list their sessions cannot overtake anything: both count from now.
+    /// Returns the deadline for `command`, normally measured from the request's arrival. It is
+    /// measured from now for admin commands, which may follow slow work in the same call, and for
+    /// revocations of listed sessions, which are safe to reorder.
     fn deadline(self, command: &Command) -> WriteDeadline {
         let usual = WriteDeadline::usual(self.arrival.since());
         match command {
@@ -120,7 +118,8 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// Refuses a call that has waited too long, before work that does not end in one [`Self::propose`].
+    /// Rejects a call that has been queued too long. Used before work that is not a single
+    /// [`Self::propose`].
     ///
     /// # Errors
     /// [`NotDone::TooOld`].
@@ -135,7 +134,7 @@ impl ServiceCall<'_> {
     /// Rejects a request field that needs a newer format level than the cluster has.
     ///
     /// # Errors
-    /// If a member still runs an earlier release, or this node cannot catch up.
+    /// Fails if a member still runs an earlier release or this node cannot catch up.
     pub async fn need_level(self, level: u32, field: &str) -> Result<(), Problem> {
         if !self.state().has_level(level) {
             self.catch_up().await?;
@@ -147,7 +146,6 @@ impl ServiceCall<'_> {
         })
     }
 
-    /// The same call for a write that the idempotency key does not stand for.
     pub(crate) fn without_idempotency(self) -> Self {
         Self {
             idempotency: None,
@@ -155,7 +153,7 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// The caller's idempotency key, with the secret that the response shows.
+    /// Returns the caller's idempotency key with the encrypted `secret` attached.
     pub(crate) fn name_showing(self, shown: Option<&[u8; 32]>) -> Option<Idempotency> {
         let Idempotency { scope, body, .. } = *self.idempotency?;
         let seal = |shown| {
@@ -170,9 +168,9 @@ impl ServiceCall<'_> {
         })
     }
 
-    /// Records under the caller's idempotency key, if there is one, that something was done without
-    /// a log entry of its own. The response shows `number`. An error is only logged, because the
-    /// change itself is done: a retry that finds no record makes the change again, or finds it done.
+    /// Records `value` under the caller's idempotency key, for an operation that has no log entry
+    /// of its own. Errors are only logged, because the operation has already succeeded and is safe
+    /// to retry.
     pub async fn note(self, number: u64) {
         if self.idempotency.is_some()
             && let Err(problem) = self.propose(Command::Note(number), None).await
@@ -182,11 +180,11 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// The recorded write of the caller's idempotency key, by this node's state.
+    /// Looks up an earlier write with the caller's idempotency key in the local state.
     ///
     /// # Errors
-    /// [`Kind::IdempotencyKeyReused`], or [`Kind::FirstAnswerGone`] when this node cannot decrypt the
-    /// secret to show.
+    /// [`Kind::IdempotencyKeyReused`], or [`Kind::FirstResponseGone`] if this node cannot decrypt
+    /// the stored secret.
     pub fn done_before(self) -> Result<Option<AppliedWrite>, Problem> {
         let Some(name) = self.idempotency else {
             return Ok(None);
@@ -217,11 +215,11 @@ impl ServiceCall<'_> {
         }))
     }
 
-    /// Reserves one of the places for concurrent confirmations (G4), if the caller wants one. To be
-    /// called before the write is proposed.
+    /// Acquires a confirmation permit (G4) if `confirm` is set. Call this before proposing the
+    /// write.
     ///
     /// # Errors
-    /// [`Kind::Overloaded`] when all places are taken, or the caller's key was revoked during the wait.
+    /// Fails if no permit is available or the caller's API key was revoked while waiting.
     pub async fn confirm_place(self, confirms: bool) -> Result<Option<ConfirmPlace>, Problem> {
         if !confirms {
             return Ok(None);
@@ -237,8 +235,7 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error for a call with several writes, only some of which were applied. It must not state
-/// that no changes were made.
+/// Builds the error for a partially applied call. It must not claim that no changes were made.
 pub(crate) fn in_part(what: &str, problem: &Problem) -> Problem {
     let cause = problems::cause_in(problem);
     Problem::new(
@@ -247,17 +244,17 @@ pub(crate) fn in_part(what: &str, problem: &Problem) -> Problem {
     )
 }
 
-/// What a write did, now or in an earlier request with the same `Idempotency-Key`.
+/// The result of a write, possibly replayed from an earlier request with the same
+/// `Idempotency-Key`.
 pub struct AppliedWrite {
-    /// The log index of the write.
     pub index: LogIndex,
-    /// The index of its first entry, if it has several.
+    /// The index of the first log entry, if the write spans several.
     pub first_index: Option<LogIndex>,
-    /// How many sessions the write ended, or the number that was passed to [`ServiceCall::note`].
+    /// The number of revoked sessions, or the value passed to
+    /// [`ServiceCall::record_idempotent_result`].
     pub count: Option<u64>,
-    /// The time from which a JWT in the response counts its lifetime.
+    /// The start of the lifetime of any JWT in the response.
     pub now: Timestamp,
-    /// Whether an earlier request made the write, so that this response is a replay.
     pub is_repeated: bool,
     pub session: Option<FoundSession>,
     pub shown: Option<[u8; 32]>,
@@ -266,7 +263,6 @@ pub struct AppliedWrite {
 }
 
 impl AppliedWrite {
-    /// A write at this index that has no further results.
     pub fn at(index: LogIndex) -> Self {
         Self {
             index,
@@ -281,10 +277,10 @@ impl AppliedWrite {
         }
     }
 
-    /// The result of a command.
+    /// Converts the outcome of an applied command.
     ///
     /// # Errors
-    /// When the command changed nothing.
+    /// Fails if the command was rejected or had already been applied.
     pub fn from_done(done: Done) -> Result<Self, Problem> {
         let written = Self {
             confirmable: Some(Confirmable::from_done(&done)),
@@ -308,8 +304,7 @@ impl AppliedWrite {
         }
     }
 
-    /// Adds the session that was written, and the time from which a JWT in the response counts its
-    /// lifetime.
+    /// Attaches the written session. A JWT in the response measures its lifetime from `now`.
     pub(crate) fn with_session(self, session: FoundSession, now: Timestamp) -> Self {
         Self {
             session: Some(session),
@@ -318,58 +313,56 @@ impl AppliedWrite {
         }
     }
 
-    /// Adds the secret that the response shows.
+    /// Attaches the secret to return in the response.
     pub fn showing(self, shown: Option<[u8; 32]>) -> Self {
         Self { shown, ..self }
     }
 
-    /// Adds the place for the confirmation of the write, if the caller wants one.
     pub fn confirmed_in(self, place: Option<ConfirmPlace>) -> Self {
         Self { place, ..self }
     }
 
-    /// Takes out the place for the confirmation, and the write to confirm.
+    /// Takes the confirmation permit and the write to confirm.
     pub fn take_to_confirm(&mut self) -> (Option<ConfirmPlace>, Option<Confirmable>) {
         (self.place.take(), self.confirmable.take())
     }
 
-    /// The number that was passed to [`ServiceCall::note`], for a change that has no log entry of its own.
+    /// Returns the value passed to [`ServiceCall::record_idempotent_result`], falling back to the
+    /// log index.
     pub fn noted(&self) -> LogIndex {
         self.count.unwrap_or(self.index)
     }
 
-    /// The session that was written.
+    /// Returns the written session.
     ///
     /// # Errors
-    /// [`Kind::FirstAnswerGone`] when the record of the session has been deleted.
+    /// [`Kind::FirstResponseGone`] if the session's record has been deleted.
     pub fn session(&self) -> Result<&FoundSession, Problem> {
         still_there("the record of the session", self.session.as_ref())
     }
 
-    /// The secret that the response shows, if there is one.
     pub fn shown(&self) -> Option<[u8; 32]> {
         self.shown
     }
 
-    /// The secret that the response must show.
+    /// Returns the secret that the write issued.
     ///
     /// # Errors
-    /// [`Kind::FirstAnswerGone`] when none was stored: a node with another release made the write.
+    /// [`Kind::FirstResponseGone`] if the write was made by another release that did not store it.
     pub fn must_have_shown(&self) -> Result<[u8; 32], Problem> {
         self.shown
             .ok_or_else(|| gone("the secret in that response was not stored"))
     }
 }
 
-/// Something that a replayed response needs, and that may have been deleted since the write.
+/// Unwraps a value that a replayed response needs.
 ///
 /// # Errors
-/// [`Kind::FirstAnswerGone`] when it has been deleted.
+/// [`Kind::FirstResponseGone`] if the value has been deleted since the write.
 pub fn still_there<T>(what: &str, found: Option<T>) -> Result<T, Problem> {
     found.ok_or_else(|| gone(&format!("{what} no longer exists")))
 }
 
-/// The error when the response to a recorded write cannot be built again.
 pub(crate) fn gone(why: &str) -> Problem {
     Problem::new(
         Kind::FirstAnswerGone,

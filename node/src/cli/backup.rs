@@ -140,7 +140,8 @@ fn delete(
     Ok(source.destination.delete(cluster)?)
 }
 
-/// The variable would win over `--secret-file`.
+/// Fails if the cluster secret is set in the environment, because it would override
+/// `--secret-file`.
 pub(super) fn refuse_secret_in_variable() -> Result<(), CliError> {
     match std::env::var_os(CLUSTER_SECRET_VARIABLE) {
         None => Ok(()),
@@ -177,7 +178,7 @@ fn make(console: &mut Console<'_>, args: &BackupArgs) -> Result<(), CliError> {
         CliError::Failed(format!("{} cannot be written: {error}", out.display()))
     };
     let mut new = files.create(out).map_err(failed)?;
-    // A node of an earlier release ignores the header, and has counted the backup when it was sent.
+    // Older nodes ignore this header and record the backup as soon as they have sent it.
     let (from, counts_when_stored) = client.download(
         "/admin/v1/backup",
         ("Curfew-Backup-Counts", "when-stored"),
@@ -254,8 +255,8 @@ impl PassphraseArgs {
         Ok(RestorePoint::from_backup(&header, state))
     }
 
-    /// Reads the passphrase of an existing backup, or asks for it on a terminal. `None` if the
-    /// backup needs none.
+    /// Reads or prompts for an existing backup's passphrase. Returns `None` if the backup doesn't
+    /// need one.
     fn for_backup(
         &self,
         console: &mut Console<'_>,
@@ -273,7 +274,6 @@ impl PassphraseArgs {
     }
 }
 
-/// `curfew backup check`.
 struct Check<'a> {
     files: BackupFiles,
     secrets: &'a NodeSecrets,

@@ -53,7 +53,8 @@ impl<'a> BackupSource<'a> {
         })
     }
 
-    /// The cluster that the operator has specified, or the only unambiguous choice.
+    /// Returns the cluster with the given ID, or the default cluster if there is an unambiguous
+    /// one.
     pub(super) fn choose(&self, id: Option<ClusterId>) -> Result<&StoredCluster, CliError> {
         let inventory = &self.inventory;
         let chosen = id.map_or_else(|| inventory.current(), |id| inventory.cluster(id));
@@ -94,8 +95,8 @@ impl<'a> BackupSource<'a> {
         self.require_stopped(id).map(|()| confirmed)
     }
 
-    /// Whether deleting this cluster could destroy the only copy of the real data. That is ruled
-    /// out by an intact backup of a related cluster, or of one with at least as many sessions.
+    /// Returns whether this cluster's backups may be the only copy of the data. They are not if
+    /// there is an intact backup of a related cluster, or of one with at least as many sessions.
     pub(super) fn may_be_only_copy(&self, cluster: &StoredCluster) -> bool {
         let sessions = self.summarize(cluster).sessions.unwrap_or(u64::MAX);
         !self.alternatives(cluster.id).any(|other| {
@@ -109,7 +110,7 @@ impl<'a> BackupSource<'a> {
         })
     }
 
-    /// The other clusters that have a full backup.
+    /// Returns the other clusters that have a full backup.
     pub(super) fn alternatives(&self, id: ClusterId) -> impl Iterator<Item = &StoredCluster> {
         self.inventory
             .clusters
@@ -193,7 +194,7 @@ impl<'a> BackupSource<'a> {
         )
     }
 
-    /// The number of active sessions in the newest full backup, if it is intact and decryptable.
+    /// Counts the active sessions in the newest full backup, if it is intact and decryptable.
     fn count_in_backup(&self, cluster: &StoredCluster) -> Option<u64> {
         let (_, path) = cluster.backups.first()?;
         let backup = open(&self.destination.files, path).ok()?;
@@ -229,7 +230,7 @@ pub(super) fn warn(console: &mut Console<'_>, warnings: &[String]) {
     }
 }
 
-/// Checks that the file is a complete backup.
+/// Opens a backup file and verifies that it is complete.
 pub(super) fn open(files: &BackupFiles, path: &Path) -> Result<Backup, CliError> {
     files
         .open(path, progress())
@@ -252,7 +253,7 @@ pub(super) fn open_of_cluster(
     }
 }
 
-/// Shows the progress on a terminal. The bar disappears when the returned function is dropped.
+/// Returns a callback that draws a progress bar. Dropping the callback clears the bar.
 pub(super) fn progress() -> impl FnMut(u64, u64) {
     let mut meter = None;
     move |done, all| {

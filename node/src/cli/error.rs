@@ -7,35 +7,32 @@ use curfew_telemetry::{self as telemetry, LogFormat};
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 
-/// Exit code for a command that was refused or failed.
+/// Exit code for a command that failed or was rejected.
 const FAILED: u8 = 1;
-/// Exit code for wrong usage or configuration.
+/// Exit code for invalid usage or configuration.
 pub(super) const USAGE: u8 = 2;
 
-/// Why a command did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
-    /// The arguments are wrong, or a file that they need is missing.
+    /// The arguments are invalid, or refer to a missing file.
     #[error("{0}")]
     Usage(String),
-    /// The settings are wrong.
     #[error("{0}")]
     Config(#[from] ConfigError),
-    /// The server refused the request, or the user did not confirm.
+    /// The server rejected the request, or the user did not confirm.
     #[error("{0}")]
     Refused(String),
-    /// The server refused the request with a problem document.
+    /// The server rejected the request with a problem document.
     #[error("{said}")]
     Problem {
-        /// The text for people.
         said: String,
         /// The problem document as received (RFC 9457).
         document: Map<String, Value>,
     },
-    /// There was no connection, so the server has not received the request.
+    /// Connecting failed, so the server never received the request.
     #[error("{0}")]
     NotSent(String),
-    /// The command failed, for example because no response came.
+    /// Any other failure, such as a timeout.
     #[error("{0}")]
     Failed(String),
     /// The server accepted the request, but its response isn't in the expected format.
@@ -43,16 +40,16 @@ pub(crate) enum CliError {
         "the node's response cannot be read: {0}; use a curfew binary from the same release as the node"
     )]
     Unreadable(String),
-    /// A comparison failed. Its exit code is 2, because 1 means "something differs".
+    /// A diff could not be computed. Exits with status 2, because 1 means that differences were
+    /// found.
     #[error("{0}")]
     NotCompared(Box<CliError>),
-    /// A comparison found a difference; this is not a failure.
+    /// A diff completed and found differences.
     #[error("differences were found")]
     Differs,
-    /// The command has printed a finding that is a failure.
+    /// A check failed, and the command has already printed the finding.
     #[error("a check failed")]
     Unhealthy,
-    /// The reader of the output has closed the pipe.
     #[error("the output pipe was closed")]
     ReaderGone,
 }
@@ -72,7 +69,6 @@ impl CliError {
         }
     }
 
-    /// The problem document of a refusal.
     pub(super) fn problem(&self) -> Option<ProblemDocument> {
         match self {
             Self::Problem { document, .. } => ProblemDocument::deserialize(document).ok(),
@@ -80,12 +76,12 @@ impl CliError {
         }
     }
 
-    /// Whether the server has refused the request for this cause.
+    /// Returns whether the server rejected the request with this kind of error.
     pub(super) fn is(&self, kind: Kind) -> bool {
         self.problem().is_some_and(|it| it.code == kind.code())
     }
 
-    /// Whether the server may have done what the failed request asked for.
+    /// Returns whether the request may have taken effect despite this error.
     pub(super) fn may_be_done(&self) -> bool {
         match self {
             Self::Problem { .. } => self.is(Kind::OutcomeUnknown) || self.is(Kind::FirstAnswerGone),
@@ -94,7 +90,6 @@ impl CliError {
         }
     }
 
-    /// Wraps the error of a command whose exit code 1 means "something differs".
     pub(super) fn not_compared(self) -> Self {
         Self::NotCompared(Box::new(self))
     }
@@ -121,7 +116,6 @@ impl CliError {
 /// The format of errors on standard error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ErrorFormat {
-    /// Plain text.
     Text,
     /// One JSON object, for a command with `--json`.
     Json,
@@ -130,7 +124,6 @@ pub(crate) enum ErrorFormat {
 }
 
 impl ErrorFormat {
-    /// The format for a process that logs in `format`.
     pub(super) fn of_log(format: LogFormat) -> Self {
         if format == LogFormat::Json {
             Self::LogEvent

@@ -8,14 +8,14 @@ use std::os::unix::fs::{
 };
 use std::path::Path;
 
-/// The ids of a user and of a group.
+/// A `(uid, gid)` pair.
 pub(super) type OwnerIds = (u32, u32);
 
 pub(super) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
-/// The user who has called `sudo`, if this process runs as root.
+/// Returns the user who invoked `sudo`, if this process is running as root.
 pub(super) fn caller_of_sudo() -> Option<OwnerIds> {
     let id = |name| std::env::var(name).ok()?.parse().ok();
     id("SUDO_UID").zip(id("SUDO_GID")).filter(|_| is_root())
@@ -25,7 +25,7 @@ pub(super) fn owner_of(path: &Path) -> io::Result<OwnerIds> {
     fs::metadata(path).map(|it| (it.uid(), it.gid()))
 }
 
-/// Writes a file durably, and replaces an existing one atomically.
+/// Writes a file durably, atomically replacing any existing file.
 pub(super) fn replace(
     path: &Path,
     bytes: &[u8],
@@ -56,7 +56,7 @@ pub(super) fn rename(from: &Path, to: &Path) -> io::Result<()> {
         .try_for_each(|path| File::open(std::path::absolute(path)?.with_file_name("."))?.sync_all())
 }
 
-/// Removes a file, or a directory with all in it. One that does not exist counts as removed.
+/// Removes a file or directory tree. Succeeds if the path doesn't exist.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -65,13 +65,13 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Gives a directory and all in it to an owner. The directory comes last, so its owner shows that
-/// the work is done.
+/// Changes the owner of a directory tree. The top directory is changed last, so its owner indicates
+/// whether the operation completed.
 pub(super) fn give(path: &Path, owner: OwnerIds) -> io::Result<()> {
     if fs::symlink_metadata(path)?.is_dir() {
         for entry in fs::read_dir(path)? {
             match give(&entry?.path(), owner) {
-                // A node may be writing there.
+                // A running node may have just removed the file.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 given => given?,
             }

@@ -8,7 +8,7 @@ use super::error::CliError;
 use curfew_http::types::Readiness;
 use std::time::Duration;
 
-/// Maximum time for the response. A node that answers later is overloaded.
+/// A node that takes longer than this to respond is considered overloaded.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) fn run(console: &mut Console<'_>, args: &HealthArgs) -> Result<(), CliError> {
@@ -28,7 +28,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &HealthArgs) -> Result<(), Cl
     })
 }
 
-/// A node that other machines can reach names the failing conditions, but not their reasons.
+/// Lists the failing conditions with their reasons. A remotely reachable node doesn't report the
+/// reasons.
 fn why_not_ready(readiness: Readiness) -> String {
     let names = format!("the node is not ready: {}", readiness.failing.join(", "));
     let conditions = readiness.conditions.into_iter().flatten();

@@ -13,7 +13,6 @@ pub(super) fn completions(console: &mut Console<'_>, shell: Shell) -> Result<(),
     console.print(&String::from_utf8_lossy(&script))
 }
 
-/// Writes one page for each command into `folder`.
 pub(super) fn man(folder: &Path) -> Result<(), CliError> {
     let written = std::fs::create_dir_all(folder)
         .and_then(|()| clap_mangen::generate_to(help::command(), folder));
@@ -32,7 +31,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::io;
 
-    /// Each command that `--help` shows, such as `curfew cluster status`, with its subcommands.
+    /// Maps each visible command, such as `curfew cluster`, to its subcommands.
     fn commands(command: &Command, before: &str) -> BTreeMap<String, Vec<String>> {
         let name = format!("{before}{}", command.get_name());
         let shown = || {

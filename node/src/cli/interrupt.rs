@@ -10,12 +10,12 @@ use tokio::runtime::Builder;
 /// The exit code that a shell reports after SIGINT.
 const INTERRUPTED: i32 = 130;
 
-/// What SIGHUP does, which a lost terminal sends.
+/// How to handle SIGHUP, which is sent when the terminal disconnects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum HangUp {
     /// Terminates the process, except under `nohup`.
     AsUsual,
-    /// The same as Ctrl-C.
+    /// Treats the signal like Ctrl-C.
     Interrupts,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn listen(notice: &'static str, hang_up: HangUp) -> Result<Receiver<(
     let (sender, interrupts) = mpsc::channel();
     let waiting = thread::Builder::new().spawn(move || {
         runtime.block_on(signals.next());
-        // The thread of the command has the console, and may be waiting for a server.
+        // Write directly to stderr, because the main thread owns the console and may be blocked.
         let _ = writeln!(io::stderr(), "{notice}");
         let _ = sender.send(());
         runtime.block_on(signals.next());

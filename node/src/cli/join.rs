@@ -15,11 +15,10 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-/// The environment variable with the invitation, for containers.
+/// Environment variable for passing the invitation to a container.
 const INVITATION_VARIABLE: &str = "CURFEW_INVITATION";
 
-/// Loads the settings and reads the invitation. If the settings name no address for the members,
-/// one of this machine's is used.
+/// Loads the configuration and the invitation, and detects the peer address if none is configured.
 pub(super) fn prepare(
     console: &mut Console<'_>,
     args: &JoinArgs,
@@ -39,7 +38,7 @@ pub(super) fn prepare(
     Ok((Config::load(&flags)?, Launch { flags, invitation }))
 }
 
-/// Reads the invitation; `None` if the node has already joined and needs none.
+/// Returns the invitation, or `None` if the node has already joined.
 fn invitation(
     console: &mut Console<'_>,
     config: &Config,

@@ -128,8 +128,7 @@ fn run_on(
     finish(console, done, errors)
 }
 
-/// Chooses the format for errors. It cannot use the parsed arguments, because parsing itself may
-/// fail.
+/// Detects the error format from the raw arguments, because parsing them may itself fail.
 fn error_format(args: &[OsString]) -> ErrorFormat {
     let args: Vec<&str> = args
         .iter()
@@ -200,7 +199,7 @@ fn serve_verifier(console: &mut Console<'_>, args: &VerifierArgs, errors: ErrorF
 fn finish(console: &mut Console<'_>, done: Result<(), CliError>, errors: ErrorFormat) -> ExitCode {
     match done {
         Ok(()) | Err(CliError::ReaderGone) => ExitCode::SUCCESS,
-        // The command has already printed its result, so only the exit code remains.
+        // The command has already printed its result.
         Err(error @ (CliError::Differs | CliError::Unhealthy)) => ExitCode::from(error.exit_code()),
         Err(error) => {
             console.report(errors, &error);

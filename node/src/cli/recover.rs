@@ -20,7 +20,7 @@ use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
-/// How long the command waits for the running node, before it withdraws the request.
+/// How long to wait for a running node to respond before canceling the request.
 const WAIT: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const CONNECT_MAX: Duration = Duration::from_secs(1);
@@ -107,7 +107,7 @@ fn recover_clock(
             }
         }
     }
-    // Otherwise the request could end all sessions at a moment when nobody expects it.
+    // Cancel the request so that it can't unexpectedly revoke all sessions later.
     request
         .withdraw()
         .map_err(|error| fail("withdrawing the request", error))?;
@@ -326,7 +326,7 @@ mod tests {
         (done, String::from_utf8(out).unwrap())
     }
 
-    /// Plays the node that answers the request.
+    /// Spawns a fake node that responds to one request.
     fn node(
         dir: &Path,
         answer: Result<String, String>,

@@ -24,7 +24,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &RestoreArgs) -> Result<(), C
     let serve = args.serve.of_local_node()?;
     let config = Config::load(&serve.flags())?;
     let data_dir = &config.node.data_dir;
-    // Only root can read both the operator's copy of the secret and the directory of the service.
+    // Only root can read both the operator's secret file and the service's data directory.
     let owner = files::owner_of(data_dir)
         .ok()
         .filter(|it| files::is_root() && it.0 != 0);
@@ -130,8 +130,8 @@ fn run_as_owner(
     Ok(())
 }
 
-/// Reads the state and applies the later revocations. Also returns the destination, if the command
-/// specifies one.
+/// Loads the state and applies later revocations. Also returns the backup destination, if one was
+/// specified.
 fn load<'a>(
     console: &mut Console<'_>,
     args: &RestoreArgs,
@@ -236,7 +236,7 @@ fn describe(console: &mut Console<'_>, restored: Restored, kept: KeptState, flag
     console.note(&root_key_is(restored.root_key, flags));
 }
 
-/// The secrets of the settings, or with the cluster secret of `--secret-file`.
+/// Loads the configured secrets, taking the cluster secret from `--secret-file` if given.
 fn secrets(config: &Config, file: Option<&Path>) -> Result<NodeSecrets, CliError> {
     let Some(file) = file else {
         return Ok(config.secrets()?);
@@ -260,7 +260,6 @@ fn secrets(config: &Config, file: Option<&Path>) -> Result<NodeSecrets, CliError
     Ok(config.secrets()?)
 }
 
-/// Says what the new cluster cannot decrypt.
 pub(super) fn warn_of_unreadable(
     console: &mut Console<'_>,
     encrypted: &[EncryptedCount],
@@ -280,7 +279,6 @@ pub(super) fn warn_of_unreadable(
     }
 }
 
-/// Says which webhooks wait for the operator.
 pub(super) fn tell_of_paused(console: &mut Console<'_>, webhooks: &[String]) {
     for name in webhooks {
         console.note(&format!(
@@ -289,7 +287,6 @@ pub(super) fn tell_of_paused(console: &mut Console<'_>, webhooks: &[String]) {
     }
 }
 
-/// Says what has become of the plain values.
 pub(super) fn tell_of_plain(console: &mut Console<'_>, kept: Option<u64>) {
     if let Some(kept) = kept {
         console.note(&format!(
@@ -298,7 +295,6 @@ pub(super) fn tell_of_plain(console: &mut Console<'_>, kept: Option<u64>) {
     }
 }
 
-/// Says where the root API key is.
 pub(super) fn root_key_is(place: Option<String>, flags: &str) -> String {
     match place {
         Some(place) => format!("the root API key is in {place}"),
@@ -308,8 +304,8 @@ pub(super) fn root_key_is(place: Option<String>, flags: &str) -> String {
     }
 }
 
-/// Says how to start the restored node. A secret from the environment is not in the data directory,
-/// so the node needs the same variable.
+/// Explains how to start the restored node. A secret passed in the environment isn't saved to the
+/// data directory, so it must be passed again.
 pub(super) fn next_start(flags: &str) -> String {
     let variable = if std::env::var_os(CLUSTER_SECRET_VARIABLE).is_some() {
         format!(", with the same {CLUSTER_SECRET_VARIABLE}")

@@ -21,12 +21,11 @@ use std::io::Read as _;
 use std::path::Path;
 use std::time::Duration;
 
-/// A stream that is silent for this long has failed: heartbeats are at most 10 s apart.
+/// Heartbeats are at most 10 s apart, so a stream that is idle for this long has failed.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
-/// The pause before the first reconnect; it doubles up to [`PAUSE_MAX`] while no node answers.
+/// Initial reconnect delay, which doubles after each failure up to [`BACKOFF_MAX`].
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The largest error response to a stream request, bytes.
 const REFUSAL_MAX_BYTES: u64 = 64 * 1024;
 
 pub(super) fn run(console: &mut Console<'_>, args: RevocationsArgs) -> Result<(), CliError> {
@@ -56,16 +55,16 @@ pub(super) fn run(console: &mut Console<'_>, args: RevocationsArgs) -> Result<()
 struct RevocationPrinter {
     json: bool,
     after: Option<String>,
-    /// The id of the last event that had one. A resumed stream begins after it.
+    /// The stream resumes after this event when it reconnects.
     last_id: Option<String>,
-    /// The `fresh` member of the last heartbeat.
+    /// The `fresh` field of the last heartbeat.
     fresh: bool,
 }
 
 enum StreamEnd {
-    /// The connection failed for this reason; another node may work.
+    /// The connection failed, but another node may work.
     Lost(String),
-    /// The command ends with this error; no retry can help.
+    /// An error that retrying can't fix.
     Over(CliError),
 }
 
@@ -108,8 +107,8 @@ impl RevocationPrinter {
         Err(CliError::Usage("--url does not specify a node".to_owned()))
     }
 
-    /// Reads one stream of one node to its end. Returns whether the node accepted the request, and
-    /// how the stream ended.
+    /// Streams from one node until the connection ends. Returns whether the node accepted the
+    /// request, and how the stream ended.
     fn stream(
         &mut self,
         console: &mut Console<'_>,
@@ -129,7 +128,6 @@ impl RevocationPrinter {
             // If the body can't be read, the error reports only the status.
             let _ = body.take(REFUSAL_MAX_BYTES).read_to_string(&mut text);
             let error = refusal(server, status, &text);
-            // 429 and 5xx are temporary; every other refusal would repeat.
             let passes = status == 429 || status >= 500;
             return (
                 false,
@@ -231,8 +229,8 @@ impl RevocationPrinter {
     }
 }
 
-/// Formats a revocation as one line: time, position, what it covers, reason. One that only a later
-/// release knows is shown as it was sent.
+/// Formats a revocation's time, position, scope, and reason on one line. Unrecognized revocations
+/// are shown as raw JSON.
 fn line(position: &str, sent: &Value) -> String {
     let Ok(it) = RevocationShape::deserialize(sent) else {
         return clean(&format!("- {position} {sent}"));
@@ -254,11 +252,9 @@ fn line(position: &str, sent: &Value) -> String {
     clean(&format!("{} {position} {what}{reason}", it.at.0))
 }
 
-/// How often the command asks a node. If the cluster is lost, the file lacks what ended since the
-/// last response.
+/// If the cluster is lost, the export misses any revocations since the last poll.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often a line is written if nothing ends, milliseconds. So the file shows the time until
-/// which it is complete.
+/// A line is written this often even without changes, to record how current the export is.
 const SILENCE_MAX_MS: u64 = 5_000;
 
 fn export(
@@ -286,7 +282,7 @@ fn export(
         Some(file) => file,
         None => {
             let (start, until) = match &args.backup {
-                // A backup tells when it was written. That can be long after its position.
+                // Don't use the backup's timestamp, which can be much later than its log position.
                 Some(backup) => (
                     super::backup_source::open(&BackupFiles::default(), backup)?
                         .header()
@@ -299,7 +295,7 @@ fn export(
                 }
             };
             let mut file = ExportFile::create(&args.out, start).map_err(failed)?;
-            // With the time of the start, the nodes need not list every session that ever changed.
+            // The start time spares the nodes from listing every session that ever changed.
             file.until = until;
             file
         }
@@ -315,7 +311,7 @@ fn export(
             Ok(part) => part,
             Err(error) if error.is(Kind::Conflict) => {
                 if is_empty {
-                    // The next attempt, with another backup, begins a new file.
+                    // Remove the empty file so that a retry can start from a different backup.
                     let _ = std::fs::remove_file(&args.out);
                 }
                 return Err(report_end_of_file(&args.out, error));
@@ -336,7 +332,6 @@ fn export(
     }
 }
 
-/// Says that the file ends here.
 fn report_end_of_file(out: &Path, error: CliError) -> CliError {
     match error {
         CliError::Problem { said, document } => CliError::Problem {
@@ -350,17 +345,16 @@ fn report_end_of_file(out: &Path, error: CliError) -> CliError {
     }
 }
 
-/// The nodes, of which one is enough.
+/// Fetches export data, failing over between nodes.
 struct ExportSources {
     clients: Vec<NodeClient>,
-    /// The node to ask next.
     next: usize,
     has_answered: bool,
 }
 
 impl ExportSources {
-    /// Asks one node after the other until one answers. Before the first answer, gives up after
-    /// each has failed.
+    /// Tries the nodes in turn until one responds. If no node has ever responded, gives up after
+    /// one round.
     fn ask(
         &mut self,
         console: &mut Console<'_>,
@@ -403,7 +397,6 @@ impl ExportSources {
     }
 }
 
-/// Whether another node, or the same one later, may answer.
 fn may_pass(error: &CliError) -> bool {
     match error.problem() {
         Some(problem) => problem.status == 429 || problem.status >= 500,

@@ -83,8 +83,8 @@ fn start_body(args: &StartArgs) -> Result<StartRequest<Box<RawValue>>, CliError>
     })
 }
 
-/// Checks that `text` is an object and returns it unchanged. Parsed into values, a long number
-/// would be rounded before the node could refuse it.
+/// Validates that `text` is a JSON object and returns it verbatim. Parsing it into a `Value` would
+/// round large numbers before the node could reject them.
 fn object(flag: &str, text: &str) -> Result<Box<RawValue>, CliError> {
     let object = serde_json::from_str::<HashMap<String, IgnoredAny>>(text)
         .and_then(|_| serde_json::from_str(text));
@@ -100,7 +100,7 @@ fn list_path(args: &ListArgs) -> String {
         .unwrap_or_default();
     let query = format!("status={status}&limit={}{cursor}", args.limit);
     match segment(args.user_id()) {
-        // Nodes of earlier releases lack this route, so it is not used for other ids.
+        // Older nodes lack this route, so use it only for IDs that can't be path segments.
         dots if is_dot_segment(&dots) => format!("/v1/users/sessions?user_id={dots}&{query}"),
         user => format!("/v1/users/{user}/sessions?{query}"),
     }
@@ -231,7 +231,7 @@ fn revoked_by(revoked: &RevokedShape<'_>) -> String {
     ))
 }
 
-/// For a user without sessions, whose id may have been copied from a table.
+/// Explains `<U+..>` escapes, in case the user ID was copied from table output.
 fn note_escape(console: &mut Console<'_>, user_id: &str) {
     if user_id.contains("<U+") {
         console.note("in Curfew's output, <U+..> represents an invisible character and is not literally part of the ID: `curfew session show SESSION_ID --json` shows the actual ID");
@@ -286,7 +286,7 @@ fn show_revoked(
         0 => ": no active session matched",
         _ => "",
     };
-    // A confirmation prints the same duration itself.
+    // The confirmation output already includes the duration.
     let took = match ended.confirmed {
         Some(_) => String::new(),
         None => format!(" in {} ms", ended.elapsed_ms),
@@ -302,7 +302,7 @@ fn show_revoked(
     confirmed::show(console, ended.confirmed.as_ref())
 }
 
-/// Whether any revoked session belongs to an application, rather than to the root API key.
+/// Returns whether any revoked session belongs to an application rather than the root API key.
 fn has_applications(ended: &SessionsEnded) -> bool {
     let mut names = ended.applications.iter().flatten().map(|(name, _)| name);
     names.any(|name| name != ROOT_KEY_NAME)

@@ -13,7 +13,6 @@ use std::thread::JoinHandle;
 const SESSION_ID: &str = "ses_AQEBAQEBAQEBAQEBAQEBAQ";
 const AT: &str = "2026-01-01T10:00:00.000Z";
 
-/// Returns the object with these fields replaced or added.
 fn with(mut object: Value, members: Value) -> Value {
     let members: serde_json::Map<_, _> = serde_json::from_value(members).unwrap();
     object.as_object_mut().unwrap().extend(members);
@@ -44,7 +43,7 @@ impl ReceivedRequest {
     }
 }
 
-/// Answers each connection with the next response, and returns the requests that it received.
+/// Serves one response per connection. Joining the thread returns the received requests.
 fn server(answers: Vec<String>) -> (String, JoinHandle<Vec<ReceivedRequest>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -105,7 +104,6 @@ fn stream(frames: &str) -> String {
     )
 }
 
-/// The output and exit code of a command.
 #[derive(Debug)]
 struct Ran {
     code: u8,
@@ -113,7 +111,7 @@ struct Ran {
     err: String,
 }
 
-/// The input of a user at a terminal.
+/// Simulates a user typing at a terminal.
 struct Typed<'a>(&'a [u8]);
 
 impl Read for Typed<'_> {
@@ -703,7 +701,7 @@ fn only_json_has_invisible_characters() {
 
 #[test]
 fn dots_as_an_id_send_no_request() {
-    // A request would fail with the exit code 1, because nothing listens there.
+    // The server is closed, so sending a request would exit with status 1 instead of 2.
     let (closed, played) = server(vec![]);
     played.join().unwrap();
     for command in [
@@ -775,7 +773,7 @@ fn cluster_status_fits_on_a_screen() {
     );
 }
 
-/// An output stream whose reader closes it after a number of writes.
+/// A writer that fails with `BrokenPipe` after a given number of flushes.
 struct ClosedAfter {
     texts: usize,
     out: Vec<u8>,
@@ -869,7 +867,7 @@ fn watched_status_survives_a_failed_request() {
             );
         });
         scope.spawn(|| {
-            // The first text clears the screen.
+            // The first write clears the screen.
             let (out, err) = watch(true, 3, &[]);
             let screens: Vec<_> = out.split("\x1b[H").collect();
             assert!(
@@ -953,13 +951,13 @@ fn removal_asks_at_a_terminal() {
     );
 }
 
-/// The steps:
+/// Scenario:
 ///
 /// 1. The first node sends one revocation and half of another, then closes the stream.
 /// 2. The command resumes at a second node after the complete revocation. That node sends the other
 ///    one, and reports that it is not fresh.
 /// 3. The first node is back and sends `resync`.
-/// 4. The API key has been revoked: the command ends.
+/// 4. The API key is revoked, so the command exits.
 #[test]
 fn feed_is_followed_across_nodes_without_a_gap() {
     let beat = |fresh: bool| {
@@ -1260,7 +1258,7 @@ fn new_api_key_never_overwrites_a_file() {
         seen.body,
         json!({"name": "billing", "scopes": scopes, "application": "shop", "expires_in_seconds": 7_776_000})
     );
-    // Nothing listens at this address, so a request would fail with another error.
+    // Nothing listens at this address, so sending a request would produce a different error.
     let ran = keyed.run("http://127.0.0.1:1", &with_out(&[]), "");
     assert!(ran.code == 2 && ran.err.contains("exists"), "{ran:?}");
 }
@@ -1675,7 +1673,7 @@ fn with_json_errors_are_json_too() {
         "{ran:?}"
     );
     played.join().unwrap();
-    // The listener of this server closes at once, because it has no responses.
+    // With no responses to serve, the server closes immediately.
     let (closed, played) = server(vec![]);
     played.join().unwrap();
     for (args, code, name) in [
@@ -1787,7 +1785,7 @@ fn incomplete_backup_is_not_saved() {
     let keyed = KeyFileDir::new();
     let out = keyed.path("state.backup");
     let args = ["backup", "--out", out.to_str().unwrap()];
-    // The second response ends before its length, as if the node had been killed.
+    // The body is shorter than its `Content-Length`, as if the node had been killed.
     let lost = "HTTP/1.1 200 OK\r\nContent-Length: 5000\r\n\r\nCURFBKUP";
     for answer in [
         "HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nthesis".to_owned(),
@@ -1852,8 +1850,8 @@ fn export_from_a_backup_asks_for_all_changes() {
     ];
     let ran = keyed.run(&url, &args, "");
     assert_eq!(ran.code, 0, "{ran:?}");
-    // The request must have no `until`. With this parameter, the node reports only the changes that
-    // it still remembers.
+    // The request must omit `until`, which would limit the response to the changes that the node
+    // has retained.
     assert_eq!(
         played.join().unwrap()[0].line,
         "GET /v1/revocations/export?after=7f3ac210.5 HTTP/1.1"
@@ -1863,7 +1861,7 @@ fn export_from_a_backup_asks_for_all_changes() {
 #[test]
 fn backup_goes_only_to_an_ordinary_file() {
     let keyed = KeyFileDir::new();
-    // Only a command that wrongly continues sends a request to this server.
+    // This server should never receive a request.
     let (url, _unasked) = server(vec![answer(404, &json!({})); 3]);
     let device = keyed.path("device");
     std::os::unix::fs::symlink("/dev/null", &device).unwrap();
@@ -1915,7 +1913,6 @@ fn passphrase_is_sent_in_the_body() {
     assert_eq!(argument.code, 2);
 }
 
-/// The response to a request to replace a leaked secret.
 fn replaced(at: &Value, by_this_request: bool) -> String {
     answer(
         200,

@@ -1,4 +1,4 @@
-//! `curfew verifier`: turns its arguments into the settings of the sidecar.
+//! `curfew verifier`: builds the sidecar's settings from the command-line arguments.
 
 use super::args::VerifierArgs;
 use super::client::target::{Sources, given_text};
@@ -10,7 +10,6 @@ use curfew_verifier::StaleMode;
 use curfew_verifier::middleware::Carrier;
 use std::time::Duration;
 
-/// Returns the settings of the sidecar and of its log.
 pub(super) fn settings(args: &VerifierArgs) -> Result<(SidecarSettings, LogSettings), CliError> {
     if !args.listen.ip().is_loopback() && !args.off_loopback {
         let what = "other machines can reach this address, and JWTs travel unencrypted; add --off-loopback to allow that";

@@ -9,7 +9,7 @@ use serde_json::json;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How long the shop may take. It may try each node for 5 seconds.
+/// Allows for the shop trying each node for 5 seconds.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 pub(super) struct DeviceBrowser {
@@ -26,19 +26,19 @@ struct Cookies {
     jwt: String,
 }
 
-/// How the shop answers a request of the device.
+/// The shop's response to the device's JWT.
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default)]
 pub(super) struct ShopVerdict {
-    /// 0 if the shop did not answer.
+    /// 0 if the shop did not respond.
     status: u16,
-    /// The error code of a refusal.
+    /// The error code, if the JWT was rejected.
     code: Option<String>,
     /// The user, if the shop accepts the JWT.
     pub(super) user: Option<String>,
 }
 
-/// An open stream of `/watch`.
+/// An open `/watch` stream.
 pub(super) struct SessionWatch(Response);
 
 impl DeviceBrowser {
@@ -92,7 +92,7 @@ impl DeviceBrowser {
         ShopVerdict { status, ..said }
     }
 
-    /// Begins to watch the session. `None` if the shop does not accept it.
+    /// Starts watching the session. Returns `None` if the shop rejects it.
     pub(super) async fn watch(&self) -> Option<SessionWatch> {
         succeeded(self.request(Method::GET, "/watch"))
             .await
@@ -128,7 +128,7 @@ impl DeviceBrowser {
 }
 
 impl SessionWatch {
-    /// Waits for the end of the stream. Returns whether the verifier has revoked the session.
+    /// Waits for the stream to close, and returns whether the session was revoked.
     pub(super) async fn ends_by_revocation(self) -> bool {
         let events = self.0.text().await;
         events.is_ok_and(|events| events.contains("event: ended"))
@@ -140,7 +140,7 @@ async fn succeeded(request: RequestBuilder) -> Option<Response> {
     answer.status().is_success().then_some(answer)
 }
 
-/// The value that a response gives to a cookie, unless it deletes the cookie.
+/// Returns the value that a response sets for a cookie, unless it deletes the cookie.
 fn set_cookie(answer: &Response, name: &str) -> Option<String> {
     answer
         .headers()

@@ -12,26 +12,26 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 
-/// How many connections a relay holds at once.
+/// Maximum concurrent connections per relay.
 const CONNECTIONS_MAX: usize = 64;
-/// How long a relay keeps a connection open that it has silenced.
+/// How long a stalled connection stays open.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// The pause after a failed `accept`, for example when the process has too many open files.
+/// `accept` can fail temporarily, for example if the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The listeners of the relays, one for each direction between two nodes.
+/// One relay listener for each ordered pair of nodes.
 pub(super) struct Relays {
-    /// Each with the index of the node that calls, and of the node that it calls.
+    /// Tuples of `(from, to, listener)`.
     listeners: Vec<(usize, usize, TcpListener)>,
-    /// For each node, the ports at which it reaches all nodes. Its own place has 0.
+    /// Relay ports, indexed by `[from][to]`. A node's entry for itself is 0.
     pub(super) ports: [[u16; COUNT]; COUNT],
 }
 
-/// Whether the cable of each node is pulled.
+/// Tracks which nodes are unplugged.
 #[derive(Clone)]
 pub(super) struct Cables(watch::Sender<[bool; COUNT]>);
 
-/// The way from one node to another.
+/// Forwards connections from one node to another.
 #[derive(Clone)]
 struct Relay {
     from: usize,
@@ -93,7 +93,7 @@ impl Relay {
             };
             let relay = self.clone();
             tokio::spawn(async move {
-                // The caller sees a closed connection, and connects again.
+                // On error, the connection closes and the node reconnects.
                 let _ = relay.forward(caller).await;
                 drop(place);
             });

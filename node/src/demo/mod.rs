@@ -39,7 +39,8 @@ const SHOP_SCOPES: &[&str] = &[
     "sessions:revoke",
     "revocations:read",
 ];
-/// The page shows this key to every user of this machine, so the key cannot change the cluster.
+/// Every local user can see this key on the page, so it must not be able to reconfigure the
+/// cluster.
 const CONSOLE_SCOPES: &[&str] = &[
     "admin:read",
     "sessions:read",
@@ -49,11 +50,11 @@ const CONSOLE_SCOPES: &[&str] = &[
 /// How long the nodes may take to form a cluster.
 const START_MAX: Duration = Duration::from_secs(60);
 
-/// Runs the demo until SIGINT, SIGTERM or SIGHUP. The page and the shop have the ports `port` and
-/// `port + 1`. `tell` gets what the user should read.
+/// Runs the demo on `port` and `port + 1` until SIGINT, SIGTERM, or SIGHUP. `notify` receives
+/// messages for the user.
 ///
 /// # Errors
-/// See [`DemoError`]. Nothing is left behind.
+/// See [`DemoError`]. Processes and files are cleaned up on failure.
 pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
     let devices = devices(port);
     let mut listeners = Vec::new();
@@ -69,8 +70,8 @@ pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
         tell("Starting three nodes ...");
         let relays = Relays::bind().await.map_err(|error| DemoError::Io("find free ports", error))?;
         let nodes = Arc::new(DemoNodes::start(relays.ports)?);
-        // Threads of the shop may still hold the nodes at the end, so this stops them without
-        // waiting for `Drop`.
+        // The shop's threads may still hold references to the nodes at exit, so don't rely on
+        // dropping the `Arc`.
         let _end = AtEnd(&nodes);
         let cables = relays.start(&nodes);
         let (shops, scenario) = tokio::select! {
@@ -96,8 +97,8 @@ pub fn run(port: u16, mut tell: impl FnMut(&str)) -> Result<(), DemoError> {
     })
 }
 
-/// The two devices have different host names, because browsers do not keep the cookies of two ports
-/// apart. Their IP addresses are reserved for examples (RFC 5737).
+/// The devices use different hostnames, because browsers share cookies across ports. Their IP
+/// addresses are reserved for documentation (RFC 5737).
 fn devices(port: u16) -> [Device; 2] {
     [
         Device {
@@ -165,7 +166,6 @@ impl Drop for AtEnd<'_> {
     }
 }
 
-/// Waits for a signal that asks the demo to end.
 fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     let mut signals = [
         signal(SignalKind::interrupt())?,

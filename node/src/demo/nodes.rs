@@ -23,20 +23,17 @@ pub(super) const COUNT: usize = 3;
 /// The nodes share the machine with a browser. These timeouts keep its load from triggering
 /// elections.
 const ELECTIONS: &str = "[raft]\nelection_min_ms = 500\nelection_max_ms = 750\n";
-/// How often the start looks at the nodes.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a node may take to say whether it is ready.
 const READY_MAX: Duration = Duration::from_secs(2);
-/// How long the cluster may take to create an API key.
 const KEY_MAX: Duration = Duration::from_secs(15);
 const KEY_ATTEMPTS: u32 = 20;
 const KEY_RETRY: Duration = Duration::from_millis(500);
-/// How long the client keeps an unused connection. The shop closes one after 5 seconds.
+/// Shorter than the shop's 5 s keep-alive timeout.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct DemoNodes {
     processes: [Mutex<Option<Child>>; COUNT],
-    /// The ports of `api`, `admin` and `peer` of each node.
+    /// Each node's `api`, `admin`, and `peer` ports.
     ports: [[u16; 3]; COUNT],
     /// For each node, the ports of the relays through which it reaches the others.
     relay_ports: [[u16; COUNT]; COUNT],
@@ -46,15 +43,14 @@ pub(super) struct DemoNodes {
     folder: Folder,
 }
 
-/// What a node says about itself.
 #[derive(Default)]
 pub(super) struct NodeHealth {
     pub(super) is_ready: bool,
-    /// The id of the leader that this node hears.
+    /// The leader's ID, as seen by this node.
     pub(super) leader: Option<usize>,
 }
 
-/// A folder that only this user can read, and that is deleted at the end.
+/// A private temporary directory that is deleted on drop.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -85,7 +81,7 @@ impl Drop for Folder {
 }
 
 impl DemoNodes {
-    /// Starts the processes. They form a cluster by themselves.
+    /// Starts the nodes, which form a cluster automatically.
     pub(super) fn start(relay_ports: [[u16; COUNT]; COUNT]) -> Result<Self, DemoError> {
         let failed = |what| move |error| DemoError::Io(what, error);
         let folder = Folder::create().map_err(failed("create its directory"))?;
@@ -116,7 +112,7 @@ impl DemoNodes {
         for name in ["cluster.secret", "root.key"] {
             self.folder.write(name, &hex(&random::token_bytes()))?;
         }
-        // A TOML string may be written like a JSON string.
+        // A JSON string is also a valid TOML string.
         let quoted = |path: &Path| Value::from(path.to_string_lossy()).to_string();
         let in_folder = |name: &str| quoted(&self.folder.0.join(name));
         let peer = |at: usize| {
@@ -145,7 +141,7 @@ impl DemoNodes {
         Ok(())
     }
 
-    /// Starts the process of a node, unless it runs.
+    /// Starts a node unless it is already running.
     pub(super) fn run(&self, at: usize) -> io::Result<()> {
         let mut process = self.process(at);
         if process
@@ -189,13 +185,12 @@ impl DemoNodes {
         }
     }
 
-    /// Kills all nodes, and deletes everything that they have written.
+    /// Kills all nodes and deletes their data.
     pub(super) fn end(&self) {
         (0..COUNT).for_each(|at| self.kill(at));
         self.folder.delete();
     }
 
-    /// Waits until all nodes are ready.
     pub(super) async fn all_ready(&self) -> Result<(), DemoError> {
         loop {
             for at in 0..COUNT {
@@ -221,13 +216,11 @@ impl DemoNodes {
         )
     }
 
-    /// Whether each node is ready for requests.
     pub(super) async fn are_ready(&self) -> Vec<bool> {
         let health = self.health().await;
         health.iter().map(|node| node.is_ready).collect()
     }
 
-    /// Asks each node about itself.
     pub(super) async fn health(&self) -> Vec<NodeHealth> {
         let urls = self.api_urls();
         let looks = urls
@@ -246,7 +239,7 @@ impl DemoNodes {
         Some(NodeHealth { is_ready, leader })
     }
 
-    /// The id of each node's process, if it runs.
+    /// Returns each node's PID, or `None` if it is not running.
     pub(super) fn process_ids(&self) -> [Option<u32>; COUNT] {
         std::array::from_fn(|at| {
             let mut process = self.process(at);
@@ -255,7 +248,6 @@ impl DemoNodes {
         })
     }
 
-    /// The port of a node's `peer` listener.
     pub(super) fn peer_port(&self, at: usize) -> u16 {
         self.ports[at][2]
     }
@@ -279,7 +271,7 @@ impl DemoNodes {
             ..NewKeyRequest::default()
         };
         let failed = |error: reqwest::Error| DemoError::Answer(error.to_string());
-        // On a busy machine, the nodes may elect another leader meanwhile.
+        // Retry, because a busy machine can trigger a leader election.
         let mut attempts = 1..KEY_ATTEMPTS;
         let answer = loop {
             let request = self.client.post(&url).bearer_auth(&root_key);
@@ -311,7 +303,6 @@ impl DemoNodes {
             .collect()
     }
 
-    /// `iss` of the JWTs.
     pub(super) fn issuer(&self) -> String {
         format!("http://127.0.0.1:{}", self.ports[0][0])
     }
@@ -335,9 +326,8 @@ impl DemoNodes {
     }
 }
 
-/// Ports that no process uses now.
 fn free_ports() -> io::Result<[[u16; 3]; COUNT]> {
-    // All sockets stay open until the last port is known, so that no port comes twice.
+    // Keep every socket open until the end, so that no port is assigned twice.
     let mut sockets = Vec::new();
     let mut ports = [[0; 3]; COUNT];
     for port in ports.as_flattened_mut() {
@@ -348,16 +338,15 @@ fn free_ports() -> io::Result<[[u16; 3]; COUNT]> {
     Ok(ports)
 }
 
-/// Prepares this process to be a node of the demo. `relays` has a port for each node, the first one
-/// for node 1; with 0, this node needs no relay for that one.
+/// Prepares this process to run as a demo node. `relays` lists the relay port for each node in ID
+/// order, or 0 for no relay.
 pub fn become_node(relays: &[u16]) {
     let relays = (1..).zip(relays.iter().copied());
     faults::use_relays(relays.filter(|(_, port)| *port != 0));
     stop_with_parent();
 }
 
-/// Stops this process when the demo that started it has ended. Even if the demo was killed, the
-/// pipe on standard input is closed then.
+/// Exits when standard input closes, which happens even if the parent process is killed.
 fn stop_with_parent() {
     std::thread::spawn(|| {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());

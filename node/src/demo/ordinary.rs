@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How long a node may take to send the keys.
 const KEYS_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct OrdinaryService {
@@ -19,7 +18,6 @@ pub(super) struct OrdinaryService {
     keys: Mutex<JwkSet>,
 }
 
-/// What the library says about a JWT.
 #[derive(Serialize)]
 #[serde(tag = "verdict", rename_all = "snake_case")]
 pub(super) enum OrdinaryVerdict {
@@ -67,7 +65,7 @@ impl OrdinaryService {
         }
     }
 
-    /// The key that the JWT names. For an unknown one, the service fetches the keys again.
+    /// Finds the JWT's verification key, refetching the key set if the key ID is unknown.
     async fn key_of(&self, jwt: &str) -> Option<DecodingKey> {
         let kid = jsonwebtoken::decode_header(jwt).ok()?.kid?;
         for node in &self.nodes {

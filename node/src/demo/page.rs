@@ -1,4 +1,4 @@
-//! The files of the page, and the routes that its script calls.
+//! Serves the demo page and the routes that its script calls.
 
 use super::nodes::COUNT;
 use super::scenario::Scenario;
@@ -7,7 +7,7 @@ use curfew_http::console_file;
 use serde_json::json;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-/// The path, the media type and the text of each file.
+/// Tuples of `(path, media type, contents)`.
 const FILES: &[(&str, &str, &str)] = &[
     (
         "/",
@@ -49,7 +49,7 @@ async fn show(scenario: web::Data<Scenario>) -> HttpResponse {
     HttpResponse::Ok().json(scenario.view().await)
 }
 
-/// The API key with which the visitor signs in to the console.
+/// Returns the API key for signing in to the console.
 async fn console_key(scenario: web::Data<Scenario>) -> HttpResponse {
     HttpResponse::Ok().json(json!({"key": scenario.console_key}))
 }
@@ -71,12 +71,11 @@ async fn use_device(
     }
 }
 
-/// Whether each node is ready.
 async fn nodes(scenario: web::Data<Scenario>) -> HttpResponse {
     HttpResponse::Ok().json(scenario.nodes.are_ready().await)
 }
 
-/// Kills or starts a node, or pulls or plugs in its cable.
+/// Kills, starts, unplugs, or reconnects a node.
 async fn change_node(
     scenario: web::Data<Scenario>,
     path: web::Path<(usize, String)>,

@@ -21,7 +21,6 @@ const LAPTOP_AGENT: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) Appl
                             (KHTML, like Gecko) Chrome/140.0.0.0 Safari/537.36";
 const PHONE_AGENT: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 18_6 like Mac OS X) AppleWebKit/605.1.15 \
                            (KHTML, like Gecko) Version/18.6 Mobile/15E148 Safari/604.1";
-/// How often a device asks for a new JWT.
 const RENEW_INTERVAL: Duration = Duration::from_secs(20);
 
 pub(super) struct Scenario {
@@ -33,7 +32,7 @@ pub(super) struct Scenario {
     verifiers: [Verifier; 2],
     ordinary: OrdinaryService,
     clock: Clock,
-    /// Held during a login or a logout, because two tabs may ask at once.
+    /// Serializes logins and logouts from multiple tabs.
     acting: tokio::sync::Mutex<()>,
     logouts: Mutex<Logouts>,
 }
@@ -46,7 +45,7 @@ pub(super) enum ScenarioError {
     Logout,
 }
 
-/// What was wrong with the cluster during a logout.
+/// The fault that was active during a logout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum DemoFault {
@@ -58,19 +57,19 @@ enum DemoFault {
 #[derive(Clone, Default, Serialize)]
 struct Logouts {
     last: Option<DemoLogout>,
-    /// The figure of the last logout with each fault, milliseconds.
+    /// The latency of the most recent logout under each fault.
     ms_by_fault: BTreeMap<DemoFault, f64>,
 }
 
-/// A measured logout. All times count from the moment at which the device sent its request.
+/// A logout's timings, measured from when the device sent its request.
 #[derive(Clone, Serialize)]
 struct DemoLogout {
     #[serde(skip)]
     began: BootTime,
     fault: DemoFault,
-    /// When the last device was refused.
+    /// The time until the last device was rejected.
     ms: f64,
-    /// How many devices were refused.
+    /// The number of devices rejected.
     devices: usize,
     confirmation: DemoConfirmation,
 }
@@ -88,11 +87,11 @@ enum DemoConfirmation {
 #[derive(Serialize)]
 pub(super) struct ScenarioView {
     nodes: Vec<NodeView>,
-    /// Whether there is a leader, and both verifiers follow a node that works.
+    /// Whether there is a leader and both verifiers follow a healthy node.
     settled: bool,
     laptop: ShopVerdict,
     phone: ShopVerdict,
-    /// What an ordinary library says about the JWT of the phone.
+    /// A plain JWT library's verdict on the phone's JWT.
     ordinary: OrdinaryVerdict,
     logouts: Logouts,
 }
@@ -139,17 +138,17 @@ impl Scenario {
         }
     }
 
-    /// Logs in on both devices, so that the visitor's first click is the logout.
+    /// Logs in on both devices, so that the user's first click is the logout.
     pub(super) async fn begin(&self) {
         for at in 0..self.browsers.len() {
-            // After a failure, the page offers the login.
+            // On failure, the page shows a login button.
             let _ = self.log_in(at).await;
         }
-        // The ordinary service fetches the keys now, while all nodes run.
+        // Make the plain JWT service fetch its keys while all nodes are up.
         self.ordinary.verify(&self.browsers[1].jwt()).await;
     }
 
-    /// Keeps the JWTs of the devices valid. This never returns.
+    /// Renews the devices' JWTs forever.
     pub(super) async fn keep_renewing(&self) {
         loop {
             wait::sleep(RENEW_INTERVAL).await;
@@ -162,7 +161,7 @@ impl Scenario {
         browsers.position(|browser| browser.device.name.eq_ignore_ascii_case(name))
     }
 
-    /// Logs in on a device, unless it is logged in.
+    /// Logs in on a device, unless it is already logged in.
     pub(super) async fn log_in(&self, at: usize) -> Result<(), ScenarioError> {
         let _acting = self.acting.lock().await;
         let browser = &self.browsers[at];
@@ -172,8 +171,8 @@ impl Scenario {
         browser.log_in(USER).await.ok_or(ScenarioError::Login)
     }
 
-    /// Logs out everywhere from a device, and returns when the verifiers refuse both devices. The
-    /// confirmation may come later: it waits for the lease of a node that does not answer.
+    /// Logs out everywhere and returns once the verifiers reject both devices. The confirmation may
+    /// arrive later if it must wait for an unresponsive node's lease to expire.
     pub(super) async fn log_out_everywhere(
         self: Arc<Self>,
         from: usize,
@@ -181,7 +180,8 @@ impl Scenario {
         let _acting = self.acting.lock().await;
         let watches = join_all(self.browsers.iter().map(DeviceBrowser::watch)).await;
         if watches[from].is_none() {
-            // Another tab was faster, or the shop cannot verify. The page shows either.
+            // Another tab already logged out, or the shop cannot verify JWTs. The page displays
+            // both cases.
             return Ok(());
         }
         let (fault, began) = (self.fault(), self.clock.boot());
@@ -238,10 +238,11 @@ impl Scenario {
             .then(|| self.ms_since(began))
     }
 
-    /// Asks the nodes, both instances of the shop and the ordinary service.
+    /// Collects the current state from the nodes, both shops, and the plain JWT service.
     pub(super) async fn view(&self) -> ScenarioView {
         let nodes = self.node_views().await;
-        // The logouts come first. So a view with a new figure never shows a device as logged in.
+        // Read the logouts first, so that a new measurement never appears with a device still
+        // logged in.
         let logouts = self.logouts().clone();
         let [laptop, phone] = &self.browsers;
         let ordinary = self.ordinary.verify(&phone.jwt()).await;

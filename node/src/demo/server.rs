@@ -15,15 +15,13 @@ use std::sync::Arc;
 
 const POLICY: &str = "default-src 'self'; frame-ancestors 'none'";
 
-/// The header in which a browser says where a request comes from.
 const FETCH_SITE: &str = "sec-fetch-site";
 
-/// The running servers.
 pub(super) struct Serving(Vec<ServerHandle>);
 
 impl Serving {
     pub(super) async fn stop(self) {
-        // A stream of `/watch` does not end by itself.
+        // Don't stop gracefully, because `/watch` streams stay open indefinitely.
         futures::future::join_all(self.0.iter().map(|server| server.stop(false))).await;
     }
 }
@@ -55,7 +53,7 @@ pub(super) fn serve(
         };
         let server = HttpServer::new(app)
             .workers(1)
-            // Otherwise the event of `/watch` can wait 40 ms for a delayed ACK.
+            // Otherwise a `/watch` event can wait 40 ms for a delayed ACK.
             .tcp_nodelay(true)
             .disable_signals()
             .listen(listener)?
@@ -66,14 +64,12 @@ pub(super) fn serve(
     Ok(Serving(serving))
 }
 
-/// Whether the request may change something: a page of another site cannot send one from the user's
-/// browser.
+/// Guards against cross-site request forgery.
 fn is_own_page(request: &GuardContext<'_>) -> bool {
     let site = request.head().headers().get(FETCH_SITE);
     request.head().method == Method::GET || site.is_none_or(|site| site == "same-origin")
 }
 
-/// Sends a browser that uses another name of this machine to the right address.
 async fn redirect_to_own_host(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     if request.path() == "/" {
         HttpResponse::Found()

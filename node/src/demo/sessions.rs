@@ -8,24 +8,21 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// How long a request may take, with all attempts at one node.
+/// The timeout for each node.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// A client of the cluster.
 pub(super) struct DemoClient {
     client: Client,
     nodes: Vec<String>,
     api_key: String,
 }
 
-/// A node's response.
 pub(super) struct DemoAnswer {
     pub(super) status: u16,
     body: Bytes,
 }
 
 impl DemoAnswer {
-    /// The body; `None` if it has another type.
     pub(super) fn read<T: DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_slice(&self.body).ok()
     }
@@ -40,9 +37,8 @@ impl DemoClient {
         }
     }
 
-    /// Sends a request to the node `first`, and to the next one if that node does not answer, or
-    /// cannot. All attempts have the same `Idempotency-Key`, so the cluster does what they ask only
-    /// once. `None` if no node could answer.
+    /// Tries each node in turn, starting with `preferred`, and returns `None` if all fail. Every
+    /// attempt uses the same `Idempotency-Key`, so the request is applied at most once.
     pub(super) async fn ask(
         &self,
         first: Option<&str>,

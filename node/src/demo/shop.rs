@@ -19,7 +19,6 @@ use serde_json::json;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How much of a `User-Agent` is stored with a session, characters.
 const USER_AGENT_MAX: usize = 512;
 
 /// The device that uses an instance of the shop, and the address of that instance.
@@ -27,7 +26,7 @@ const USER_AGENT_MAX: usize = 512;
 pub(super) struct Device {
     pub(super) name: &'static str,
     pub(super) model: &'static str,
-    /// Stands for the address of the client, which is always 127.0.0.1 here.
+    /// A fake client address, because the real one is always 127.0.0.1.
     pub(super) ip_address: &'static str,
     pub(super) host: &'static str,
     pub(super) port: u16,
@@ -49,15 +48,15 @@ pub(super) struct Shop {
 }
 
 impl Shop {
-    /// Asks the cluster. The node that the verifier follows comes first, because the verifier leaves
-    /// a node that is dead or cut off.
+    /// Sends a request to the cluster, preferring the verifier's current node, because the verifier
+    /// avoids nodes that are down or partitioned.
     async fn ask(&self, path: &'static str, body: &impl Serialize) -> Option<DemoAnswer> {
         let first = self.verifier.status().node;
         self.sessions.ask(first.as_deref(), path, body).await
     }
 }
 
-/// When a user last pressed "log out everywhere". The shop reports times since then.
+/// Measures the time since the user last clicked "log out everywhere".
 pub(super) struct Pressed {
     clock: Clock,
     at: Mutex<BootTime>,
@@ -110,7 +109,7 @@ struct ShopLogin {
     user: String,
 }
 
-/// Logs in. A real shop checks a password here.
+/// A real shop would check a password here.
 async fn start(
     shop: web::Data<Shop>,
     request: HttpRequest,
@@ -152,8 +151,8 @@ async fn start(
     }
 }
 
-/// Exchanges the session token for a new JWT. The browser must ask for that in time, because a JWT
-/// lives for five minutes. If the session has ended, the browser forgets both credentials.
+/// Exchanges the session token for a new JWT. The browser must call this before the five-minute JWT
+/// expires. Clears both cookies if the session has ended.
 async fn renew(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     let Some(token) = session_token(&request) else {
         return HttpResponse::NoContent().finish();
@@ -187,7 +186,7 @@ async fn end(shop: web::Data<Shop>, request: HttpRequest) -> HttpResponse {
     }
 }
 
-/// Who is logged in. This asks no node.
+/// Returns the current user without contacting a node.
 async fn show_user(shop: web::Data<Shop>, verified: Option<Verified>) -> HttpResponse {
     let (user, other) = (
         verified.map(|verified| verified.claims().user_id.to_string()),
@@ -197,7 +196,6 @@ async fn show_user(shop: web::Data<Shop>, verified: Option<Verified>) -> HttpRes
         .json(json!({"user": user, "other": {"name": other.name, "address": other.address()}}))
 }
 
-/// The response to a logout on all devices.
 #[derive(Serialize, Deserialize)]
 pub(super) struct LoggedOut {
     ms: f64,
@@ -227,8 +225,7 @@ async fn end_everywhere(shop: web::Data<Shop>, verified: Verified) -> HttpRespon
     }
 }
 
-/// Tells the browser when the session is revoked, as Server-Sent Events. The verifier learns it from
-/// the feed.
+/// Sends a Server-Sent Event when the verifier learns that the session was revoked.
 async fn watch(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
     let mut watch = shop.verifier.watch(&verified);
     let ended = async move {
@@ -247,7 +244,7 @@ async fn watch(shop: web::Data<Shop>, verified: Verified) -> HttpResponse {
         .streaming(events.map(|text| Ok::<_, Infallible>(Bytes::from(text))))
 }
 
-/// Milliseconds with one decimal.
+/// Converts microseconds to milliseconds with one decimal place.
 pub(super) fn ms(us: u64) -> f64 {
     f64::from(u32::try_from(us / 100).unwrap_or(u32::MAX)) / 10.0
 }

@@ -11,17 +11,16 @@ use curfew_model::domain::{LogIndex, StateLimit};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-// Key space 14. Key: the index of the entry that first recorded the name. Rewritten when a verifier
-// declares a longer time, never removed.
+// Key space 14, keyed by `index`. A row is updated when a verifier declares a longer duration, and
+// is never removed.
 
-/// An API key whose verifiers may accept while they are not fresh.
+/// Records that an API key's verifiers may accept JWTs while stale.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Accepting {
-    /// The index of the entry that first recorded the name.
+    /// The index of the entry that created this record.
     pub index: LogIndex,
-    /// The name of the API key.
     pub key_name: String,
-    /// The longest time that a verifier of this key has declared, seconds.
+    /// The longest duration declared by any verifier that uses this key.
     pub accept_seconds: u64,
 }
 
@@ -35,7 +34,8 @@ impl Record for Accepting {
 }
 
 impl State {
-    /// The record about the stale-accepting verifiers of an API key; `None` if it never had any.
+    /// Returns `None` if no verifier with this API key has declared that it accepts JWTs while
+    /// stale.
     #[must_use]
     pub fn accepting_of(&self, key_name: &str) -> Option<&Arc<Accepting>> {
         self.tables
@@ -43,12 +43,12 @@ impl State {
             .get(*self.indexes.accepting.get(key_name)?)
     }
 
-    /// Every API key whose verifiers may accept while stale, oldest first.
+    /// Returns all records, oldest first.
     pub fn accepting(&self) -> impl Iterator<Item = &Arc<Accepting>> + Clone {
         self.tables.accepting.values()
     }
 
-    /// Only ever raises the time, so a repetition changes nothing.
+    /// The recorded duration only ever increases, so this is idempotent.
     pub(crate) fn note_accepting(&mut self, entry: Entry, note: NoteAccepting) -> Outcome {
         let NoteAccepting {
             key_name,

@@ -13,55 +13,52 @@ use crate::queries::late_saves::was_deleted;
 use curfew_model::domain::{Cause, Ending, LogIndex, Session, Timestamp};
 use std::collections::VecDeque;
 
-/// The time that one point covers, milliseconds.
+/// The interval covered by one [`ActivityPoint`].
 pub const ACTIVITY_STEP_MS: u64 = 10_000;
-/// How many points make an hour.
+/// The number of intervals in an hour.
 pub const ACTIVITY_STEPS: usize = 360;
-/// How many of the newest logins are remembered, and how many logouts.
+/// The maximum length of the lists of recent logins and logouts.
 const NEWEST_MAX: usize = 8;
 
-/// What happened in one step of time.
+/// Session activity during one interval.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ActivityPoint {
-    /// When the step begins.
+    /// The start of the interval.
     pub at: Timestamp,
-    /// The active sessions at its end.
+    /// The active sessions at the end of the interval.
     pub active: Census,
-    /// The sessions of users that started in it.
+    /// The number of user sessions created.
     pub logins: u64,
-    /// The sessions that revocations ended in it.
+    /// The number of sessions revoked.
     pub logouts: u64,
 }
 
-/// A revocation that has ended sessions.
+/// A revocation that affected at least one session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Logout {
-    /// Which sessions.
     pub scope: LogoutScope,
-    /// Their user, if they have the same.
+    /// Set if all revoked sessions belong to one user.
     pub user_id: Option<String>,
-    /// How many.
+    /// The number of sessions revoked.
     pub sessions: u64,
-    /// When, by whom and why.
+    /// The time and cause of the revocation.
     pub ending: Ending,
 }
 
-/// Which sessions a [`Logout`] has ended.
+/// The sessions affected by a [`Logout`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogoutScope {
     /// The session with this start index.
     Session(LogIndex),
-    /// The sessions of one user.
     User,
-    /// The sessions of all users.
     All,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Activity {
-    /// Every entry after this moment was counted. `None` before the first entry of the log.
+    /// When counting began. `None` before the first log entry.
     since: Option<Timestamp>,
-    /// The steps in which an entry was applied, oldest first.
+    /// The intervals in which at least one entry was applied, oldest first.
     steps: VecDeque<ActivityStep>,
     /// Start indexes, newest first.
     logins: VecDeque<LogIndex>,
@@ -71,9 +68,9 @@ pub(crate) struct Activity {
 
 #[derive(Clone, Copy)]
 struct ActivityStep {
-    /// Cluster time divided by [`ACTIVITY_STEP_MS`].
+    /// Cluster time divided by [`ACTIVITY_INTERVAL_MS`].
     number: u64,
-    /// The active sessions before the first entry of the step.
+    /// The active sessions at the start of the interval.
     active_before: Census,
     logins: u64,
     logouts: u64,
@@ -120,8 +117,8 @@ impl Activity {
 }
 
 impl State {
-    /// Begins a new step if the time of an entry is after the last step. Call it before the entry
-    /// changes any session.
+    /// Starts a new bucket if `at` is past the current interval. Must be called before the entry
+    /// modifies any session.
     pub(crate) fn step_activity(&mut self, at: Timestamp) {
         let number = at.0 / ACTIVITY_STEP_MS;
         if self
@@ -146,7 +143,7 @@ impl State {
         });
     }
 
-    /// Counts a wide revocation of `sessions` sessions. Call it before the indexes get the cutoff.
+    /// Records a bulk revocation as a logout. Must be called before the cutoff is indexed.
     pub(crate) fn count_cutoff(&mut self, cutoff: &Cutoff, sessions: u64) {
         let (scope, consoles) = match &cutoff.reach {
             Reach::All(rev_below) => (
@@ -171,7 +168,7 @@ impl State {
         }
     }
 
-    /// As [`State::active_census`], without the sessions of the console.
+    /// Like [`State::active_session_totals`], but excludes console sessions.
     fn active_sessions_of_applications(&self) -> Census {
         let consoles = self.indexes.active_consoles(None, LogIndex::MAX);
         let mut census = self.active_census();
@@ -179,13 +176,14 @@ impl State {
         census
     }
 
-    /// From when on this state has counted; `None` before the first entry of the log.
+    /// Returns when counting began, or `None` before the first log entry.
     #[must_use]
     pub fn activity_since(&self) -> Option<Timestamp> {
         self.activity.since
     }
 
-    /// The counted steps of the hour up to `now`, oldest first. The last one is still running.
+    /// Returns the activity for the hour up to `now`, oldest first. The last interval is
+    /// incomplete.
     #[must_use]
     pub fn activity(&self, now: Timestamp) -> Vec<ActivityPoint> {
         let last = now.max(self.last_at()).0 / ACTIVITY_STEP_MS;
@@ -215,12 +213,12 @@ impl State {
         points
     }
 
-    /// The start indexes of the newest logins, newest first.
+    /// Returns the start indexes of recent logins, newest first.
     pub fn newest_logins(&self) -> impl Iterator<Item = LogIndex> {
         self.activity.logins.iter().copied()
     }
 
-    /// The newest logouts, newest first.
+    /// Returns recent logouts, newest first.
     pub fn newest_logouts(&self) -> impl Iterator<Item = &Logout> {
         self.activity.logouts.iter()
     }

@@ -22,7 +22,7 @@ struct Change {
 /// reason, a row that was created and then deleted is kept as a deletion.
 #[derive(Clone)]
 pub struct ChangeSet {
-    /// The index after which the set is complete.
+    /// The set contains every change after this index.
     pub after: LogIndex,
     /// The index of the last entry that the set includes.
     pub index: LogIndex,
@@ -33,7 +33,7 @@ pub struct ChangeSet {
 }
 
 impl ChangeSet {
-    /// The changed rows in key order. A value of `None` is a deletion.
+    /// Returns the changed rows in key order. A value of `None` is a deletion.
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Option<&[u8]>)> {
         self.rows.iter().map(|((tag, number), change)| {
             let number = number.iter().flat_map(|number| number.to_be_bytes());
@@ -80,7 +80,7 @@ impl ChangeTracker {
         })))
     }
 
-    /// Records the rows that have changed since the previous call. `state` is the result.
+    /// Records the rows changed since the previous call. `state` must already include them.
     ///
     /// # Panics
     /// If a key is not a tag followed by an optional 64-bit number, which indicates a bug.
@@ -88,7 +88,7 @@ impl ChangeTracker {
         let (mut changes, index) = (self.lock(), state.last_applied());
         (changes.index, changes.digest) = (index, state.ledger.digest);
         if changes.rows.len() > changes.rows_max {
-            // The archiver frees the obsolete rows, because that would stall `apply`.
+            // Leave the obsolete rows for the archiver to free; doing it here would stall `apply`.
             changes.after = index;
             return;
         }

@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// The most entries of a chunk.
 const CHUNK_MAX: usize = 64;
 
-/// An ordered map. Copying a value must be cheap.
+/// An ordered map. Values must be cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Chunks<K, V> {
-    /// No chunk is empty. The key of a chunk is at most the key of its first entry, and above all
-    /// keys of the chunk before it.
+    /// Chunks are never empty. Each chunk's key is no greater than its first entry's key, and
+    /// greater than every key in the previous chunk.
     chunks: BTreeMap<K, Arc<Vec<(K, V)>>>,
     len: usize,
 }
@@ -33,12 +32,11 @@ impl<K: RowKey, V: Clone> Chunks<K, V> {
         self.chunks.values().flat_map(|chunk| chunk.iter())
     }
 
-    /// All entries in order, as short slices.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = &[(K, V)]> {
         self.chunks.values().map(|chunk| chunk.as_slice())
     }
 
-    /// The entries of a range, in order. A range that ends before it starts is empty.
+    /// Returns the entries in `range`, in order. An inverted range is empty.
     pub(crate) fn range(
         &self,
         range: impl RangeBounds<K>,
@@ -55,7 +53,7 @@ impl<K: RowKey, V: Clone> Chunks<K, V> {
         chunks.flat_map(move |(_, chunk)| within(chunk, from, to).iter())
     }
 
-    /// Returns the value that was there before.
+    /// Returns the previous value, if any.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         // Most keys belong in the last chunk, which can be found without a search.
         let chunk = match self.chunks.last_entry().filter(|last| *last.key() <= key) {
@@ -72,8 +70,8 @@ impl<K: RowKey, V: Clone> Chunks<K, V> {
         match place(chunk, key) {
             Ok(at) => return Some(std::mem::replace(&mut Arc::make_mut(chunk)[at].1, value)),
             Err(at) if chunk.len() < CHUNK_MAX => Arc::make_mut(chunk).insert(at, (key, value)),
-            // Most new keys are log indexes, which only rise. So a full chunk is not split, and a
-            // new one begins.
+            // Most keys are increasing log indexes, so start a new chunk instead of splitting the
+            // full one.
             Err(CHUNK_MAX) => return self.begin(key, value),
             Err(_) => {
                 let upper = Arc::make_mut(chunk).split_off(CHUNK_MAX / 2);
@@ -85,7 +83,6 @@ impl<K: RowKey, V: Clone> Chunks<K, V> {
         None
     }
 
-    /// Adds the first entry of a new chunk.
     fn begin(&mut self, key: K, value: V) -> Option<V> {
         self.chunks.insert(key, Arc::new(vec![(key, value)]));
         self.len += 1;
@@ -116,9 +113,8 @@ impl<K, V> Default for Chunks<K, V> {
     }
 }
 
-/// Finds a key in a chunk. If the chunk has no gaps, the key is at the index `keys_below`. Each gap
-/// moves the key towards the front, and most chunks have few gaps. So the search begins at
-/// `keys_below`, and goes back in growing steps.
+/// Searches a chunk for `key`, like `binary_search`. Keys are mostly consecutive, so this starts
+/// where the key would be without gaps and searches backward exponentially.
 fn place<K: RowKey, V>(chunk: &[(K, V)], key: K) -> Result<usize, usize> {
     let keys_below = chunk.first().map_or(0, |(first, _)| key.keys_since(*first));
     let (mut end, mut step) = (chunk.len().min(keys_below.saturating_add(1)), 1);
@@ -158,7 +154,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Compares the map and an earlier copy of it with ordinary ordered maps.
+        /// Checks both the map and an earlier clone against `BTreeMap`.
         #[test]
         fn chunks_behave_like_an_ordered_map(
             steps in prop::collection::vec((0u64..600, 0u8..4), 1..1_500),
@@ -171,7 +167,7 @@ mod tests {
                 if step == copied_at {
                     copy = (chunks.clone(), plain.clone());
                 }
-                // Half of the entries are added at the end, as those of the log are.
+                // Append half of the entries, as the log does.
                 let key = if kind < 2 { 600 + step as u64 } else { key };
                 if kind == 3 {
                     prop_assert_eq!(chunks.remove(key), plain.remove(&key));

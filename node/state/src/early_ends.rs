@@ -14,21 +14,21 @@ use curfew_model::domain::{Cause, Ending, LogIndex, Session, SessionId, Timestam
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The maximum number of retained early ends. At the limit, a new one replaces the oldest.
+/// The maximum number of retained early expiries. At the limit, a new one replaces the oldest.
 pub(crate) const EARLY_ENDS_MAX: usize = if cfg!(test) { 8 } else { 100_000 };
-/// Clients round a lifetime to seconds, so a fixed end moves by less than this, milliseconds.
+/// Clients round TTLs to seconds, so a fixed expiry can appear to move by up to this much.
 const ROUNDING_MS: u64 = 2_000;
-/// Some clients store a value without a lifetime, and give it one within this time, milliseconds.
+/// Some clients save a value without a TTL and set one in a follow-up command within this time.
 const SECOND_COMMAND_MS: u64 = 1_000;
-/// A shorter lifetime in such a second command is a logout, milliseconds.
+/// A follow-up command that sets a TTL below this is treated as a logout.
 const USUAL_LIFETIME_MIN_MS: u64 = 60_000;
 
-// Key space 37: early ends. Key: their number, from 0 on.
+// Key space 37: early expiries, numbered from 0.
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct EarlyEnd {
     number: u64,
-    /// The entry that has moved the end.
+    /// The entry that shortened the session's lifetime.
     index: LogIndex,
     session_id: SessionId,
     expires_at: Timestamp,
@@ -44,8 +44,8 @@ impl Record for EarlyEnd {
 }
 
 impl State {
-    /// The earliest end that entries after this index have given to each such session. `None` if
-    /// some may have been replaced.
+    /// Returns the earliest expiry of each session that was cut short after index `after`, or
+    /// `None` if some records may have been evicted.
     #[must_use]
     pub fn early_ends_after(&self, after: LogIndex) -> Option<BTreeMap<SessionId, Timestamp>> {
         let all = &self.tables.early_ends;
@@ -69,11 +69,11 @@ impl State {
         self.drop_visitor(entry, session);
     }
 
-    /// Call this when the record of a session gets its ending.
+    /// Must be called when a session is marked as ended.
     pub(crate) fn note_ending(&mut self, session: &Session, ending: &Ending) {
         let is_early = session.own_key.is_some_and(|key| match ending.cause {
             Cause::Expired(_) => key.notes.is_shortened,
-            // An ending from an earlier entry has a revocation of all sessions.
+            // If an earlier entry ended the session, a global revocation already covers it.
             _ => session.user_id.is_none() && ending.index == self.last_applied,
         });
         if is_early {
@@ -81,8 +81,8 @@ impl State {
         }
     }
 
-    /// Call this when a stored session gets a lifetime. Each record comes with the lifetime that the
-    /// application has asked for.
+    /// Must be called when a stored session's TTL is set. `old` and `new` are each paired with the
+    /// TTL that the application requested.
     pub(crate) fn note_renewal(
         &mut self,
         entry: Entry,
@@ -105,8 +105,8 @@ impl State {
         }
     }
 
-    /// Call this before a stored session gets a value that Curfew cannot read. The session keeps its
-    /// user, but for the application, that value may be a logout.
+    /// Must be called before saving a value that Curfew cannot parse. The session keeps its user,
+    /// but the value may represent a logout.
     pub(crate) fn note_unreadable_value(&mut self, entry: Entry, session: &Session) {
         if session.user_id.is_some() && session.own_key.is_some_and(|it| !it.notes.is_unreadable) {
             self.note_early_end(session.id, entry.at);

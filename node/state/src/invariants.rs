@@ -20,10 +20,11 @@ impl State {
         assert_eq!(indexes.plain.len(), tables.plain.len(), "plain values");
     }
 
-    /// Asserts that a restart would give the same state. Visits every row, so only tests call it.
+    /// Asserts that reloading the rows produces the same state. This scans every row, so only tests
+    /// call it.
     ///
     /// # Panics
-    /// If the rows contradict each other, the digest or an index.
+    /// If the rows are inconsistent with each other, the digest, or an index.
     pub fn assert_consistent(&self) {
         let mut loader = Loader::new();
         for (key, value) in self.rows() {

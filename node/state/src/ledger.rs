@@ -9,15 +9,15 @@ use std::sync::Arc;
 /// One changed row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Row {
-    /// A tag byte for the kind of row, then the key that orders it, big-endian.
+    /// A tag byte identifying the table, followed by the big-endian row key.
     pub key: Vec<u8>,
     /// The new value; `None` if the row was removed.
     pub value: Option<Arc<[u8]>>,
-    /// The length of the value before; `None` if the row is new.
+    /// The length of the previous value; `None` if the row is new.
     pub old_len: Option<usize>,
 }
 
-/// The current digest, and the changes of the current entry.
+/// The running digest and the changes made by the current entry.
 #[derive(Clone, Default)]
 pub(crate) struct Ledger {
     pub(crate) digest: Digest,
@@ -33,7 +33,7 @@ impl Ledger {
         }
     }
 
-    /// Records that a row changed from `old` to `new`. Ignores a row that stays the same.
+    /// Records that a row changed from `old` to `new`. Does nothing if they are equal.
     pub(crate) fn write(&mut self, key: Vec<u8>, old: Option<&[u8]>, new: Option<Arc<[u8]>>) {
         if old == new.as_deref() {
             return;
@@ -55,14 +55,15 @@ impl Ledger {
         self.events.push(event);
     }
 
-    /// As [`Self::tell`], but an entry reports the event only once.
+    /// Emits an event unless the current entry has already emitted it.
     pub(crate) fn tell_once(&mut self, event: Event) {
         if !self.events.contains(&event) {
             self.tell(event);
         }
     }
 
-    /// Reports revocations. An entry has one event with all of them, so this replaces an earlier one.
+    /// Emits the event listing all of the current entry's revocations, replacing any previous
+    /// version.
     pub(crate) fn tell_revoked(&mut self, reported: Arc<RevocationEntry>) {
         let earlier = |event: &&mut Event| matches!(event, Event::Revoked(_));
         match self.events.iter_mut().find(earlier) {
@@ -71,7 +72,7 @@ impl Ledger {
         }
     }
 
-    /// Returns the changes of the entry and clears them for the next one.
+    /// Returns and clears the current entry's changes.
     pub(crate) fn take(&mut self) -> (Vec<Row>, Vec<Event>) {
         (
             std::mem::take(&mut self.rows),

@@ -85,11 +85,11 @@ pub struct State {
     unformed: Unformed,
     replaced: Replaced,
     activity: Activity,
-    /// Only inside [`State::gather_revocations`].
+    /// `Some` only while [`State::batch_revocations`] is running.
     gathered: Option<GatheredRevocations>,
 }
 
-/// The values that apply before the first command of the cluster.
+/// The values used until the cluster is initialized.
 #[derive(Clone, Default)]
 struct Unformed {
     policy: Arc<PolicyInForce>,
@@ -99,25 +99,24 @@ struct Unformed {
 /// The result of applying one entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// The index of the entry that made the outcome. For a repeated command, this is the first
-    /// entry with the command.
+    /// The index of the entry that produced the outcome. For a retry, this is the original entry.
     pub index: LogIndex,
     /// The outcome, for the proposer only.
     pub outcome: Outcome,
     /// The changed rows in order. A later row replaces an earlier one with the same key.
     pub rows: Vec<Row>,
-    /// The events in order, for the feed and the actors of this node.
+    /// The events for the feed and this node's actors, in order.
     pub events: Vec<Event>,
 }
 
 impl State {
-    /// The index of the last entry that was applied or skipped; 0 before the first.
+    /// Returns the index of the last applied or skipped entry, or 0 if there is none.
     #[must_use]
     pub fn last_applied(&self) -> LogIndex {
         self.last_applied
     }
 
-    /// The cluster time of the last applied entry. It goes back only when an operator sets it back.
+    /// Returns the cluster time of the last applied entry. Only a clock recovery can decrease it.
     #[must_use]
     pub fn last_at(&self) -> Timestamp {
         self.tables
@@ -126,15 +125,15 @@ impl State {
             .map_or(Timestamp(0), |time| time.last_at)
     }
 
-    /// How often cluster time was set back.
+    /// Returns the number of times that cluster time has been reset.
     #[must_use]
     pub fn recoveries(&self) -> u16 {
         self.tables.time.only().map_or(0, |time| time.recoveries)
     }
 
-    /// Returns the moment of a leader's stamp, for [`State::apply`]. If the leader did not yet know
-    /// that cluster time was set back, its stamp has the wrong time. Then this returns 0, and
-    /// `apply` uses the time of the last entry.
+    /// Converts a leader's stamp into the timestamp to pass to [`State::apply`]. A stamp that
+    /// predates the latest clock recovery is wrong, so it maps to 0, which makes `apply` reuse the
+    /// previous entry's time.
     #[must_use]
     pub fn believed(&self, stamp: Stamp) -> Timestamp {
         if stamp.recoveries < self.recoveries() {
@@ -144,26 +143,26 @@ impl State {
         }
     }
 
-    /// The digest of all rows. It is equal on every node that has applied the same index. It is
-    /// updated with every change, so reading it is cheap.
+    /// Returns the digest of all rows, which is equal on all nodes at the same index. It is
+    /// maintained incrementally, so this is cheap.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
         self.ledger.digest.to_bytes()
     }
 
-    /// The algorithm of [`Self::digest`], which depends on the format level.
+    /// Returns the digest algorithm, which depends on the format level.
     #[must_use]
     pub fn digest_algorithm(&self) -> DigestAlgorithm {
         self.ledger.digest.algorithm()
     }
 
-    /// All rows in key order, as a snapshot holds them.
+    /// Returns all encoded rows in key order.
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         self.tables.rows()
     }
 
-    /// A copy of the rows only, which shares them with the state. A snapshot can be written from it
-    /// while further entries are applied.
+    /// Returns a copy-on-write copy of the rows, so that a snapshot can be written while more
+    /// entries are applied.
     #[must_use]
     pub fn frozen(&self) -> Frozen {
         Frozen {
@@ -172,21 +171,20 @@ impl State {
     }
 }
 
-/// The rows after one entry, without the lookup indexes.
+/// A point-in-time copy of the rows, without the indexes.
 #[derive(Clone)]
 pub struct Frozen {
     tables: StateTables,
 }
 
 impl Frozen {
-    /// All rows in key order.
+    /// Returns all encoded rows in key order.
     pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         self.tables.rows()
     }
 }
 
-/// A handle to the shared state, which all threads read through a lock. A reader holds the guard
-/// only for a short lookup, never across an `await`.
+/// A read handle to the shared state. Hold its guard only briefly, and never across an `await`.
 #[derive(Clone)]
 pub struct View(Arc<RwLock<State>>);
 
@@ -194,7 +192,7 @@ impl View {
     /// Locks the state for reading.
     ///
     /// # Panics
-    /// If a thread has panicked while it applied an entry. The state that it left must not be read.
+    /// If a thread panicked while applying an entry, leaving the state inconsistent.
     pub fn read(&self) -> RwLockReadGuard<'_, State> {
         self.0
             .read()
@@ -208,17 +206,15 @@ impl View {
     }
 }
 
-/// The only way to change a shared state. Each state has one writer: the state machine of Raft.
+/// The only write handle to a shared state, owned by the Raft state machine.
 pub struct StateWriter(View);
 
 impl StateWriter {
-    /// Shares a state.
     #[must_use]
     pub fn new(state: State) -> Self {
         Self(View(Arc::new(RwLock::new(state))))
     }
 
-    /// A handle for readers.
     #[must_use]
     pub fn view(&self) -> &View {
         &self.0
@@ -227,7 +223,7 @@ impl StateWriter {
     /// Locks the state for writing. The state machine does this once per batch of entries.
     ///
     /// # Panics
-    /// If a thread has panicked while it applied an entry.
+    /// If a thread panicked while applying an entry.
     pub fn write(&self) -> RwLockWriteGuard<'_, State> {
         self.0
             .0

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct Lineage(pub Vec<(ClusterId, LogIndex)>);
 
 impl Lineage {
-    /// The last log index that both histories have in common, or `None` if they are unrelated.
+    /// Returns the last log index that both histories share, or `None` if they are unrelated.
     #[must_use]
     pub fn fork_with(&self, other: &Self) -> Option<LogIndex> {
         let shared = self.0.iter().filter_map(|(cluster, index)| {
@@ -27,8 +27,8 @@ impl Lineage {
         self.0.iter().any(|(id, _)| *id == cluster)
     }
 
-    /// Whether a cluster that has reached `index` is an ancestor, or predates the recorded ones.
-    /// Every restore raises the index by [`INDEX_GAP`].
+    /// Whether `cluster` is a recorded ancestor, or its `index` shows that it predates all recorded
+    /// ancestors. Every restore raises the index by [`INDEX_GAP`].
     #[must_use]
     pub fn may_descend_from(&self, cluster: ClusterId, index: LogIndex) -> bool {
         let oldest = self.0.first().map_or(0, |(_, index)| *index);
@@ -37,7 +37,7 @@ impl Lineage {
 }
 
 impl State {
-    /// The lineage of this state. It is empty before the cluster has formed.
+    /// Returns the lineage, which is empty until the cluster is initialized.
     #[must_use]
     pub fn lineage(&self) -> Lineage {
         let clusters = self.cluster().into_iter().flat_map(|facts| {

@@ -13,34 +13,23 @@ use curfew_model::codec::DecodeError;
 use curfew_model::digest::Digest;
 use curfew_model::domain::LogIndex;
 
-/// Why rows do not form a state. Each variant means that the rows are damaged, or that a newer
-/// release wrote them.
+/// An error loading the state. The rows are either corrupt or from a newer release.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// A row without a key.
     #[error("a row has an empty key")]
     EmptyKey,
-    /// A kind of row that this release does not know.
     #[error("a row has the unknown tag {0}; a newer release may have written it")]
     UnknownTag(u8),
-    /// The value of the row cannot be decoded.
     #[error("a row of kind {tag} cannot be read: {source}")]
-    Unreadable {
-        /// The kind.
-        tag: u8,
-        /// What is wrong with it.
-        source: DecodeError,
-    },
-    /// The value can be decoded, but it is not encoded as this release would encode it.
+    Unreadable { tag: u8, source: DecodeError },
+    /// The value decodes, but re-encoding it produces different bytes.
     #[error("a row of kind {0} is not in canonical form")]
     NotCanonical(u8),
     /// The key of the row does not match its value.
     #[error("a row of kind {0} has the wrong key")]
     WrongKey(u8),
-    /// The same key came twice.
     #[error("a row of kind {0} occurs twice")]
     Twice(u8),
-    /// The rows contradict each other.
     #[error("the rows contradict each other: {0}")]
     Contradiction(&'static str),
 }
@@ -55,7 +44,6 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Creates a loader without rows.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -70,8 +58,8 @@ impl Loader {
         }
     }
 
-    /// Creates a loader whose state shares equal rows with an earlier state. So a node that installs
-    /// a snapshot does not need the memory of two states.
+    /// Creates a loader that shares unchanged rows with a previous state, so that installing a
+    /// snapshot does not double memory usage.
     #[must_use]
     pub fn sharing(earlier: Frozen) -> Self {
         Self {
@@ -96,7 +84,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Builds the state after all rows were added. `last_applied` is the index of its last entry.
+    /// Builds the state from the added rows. `last_applied` is the index of its last entry.
     ///
     /// # Errors
     /// If the rows contradict each other, or if a row is invalid or newer than `last_applied`.
@@ -157,7 +145,7 @@ impl Loader {
     }
 }
 
-/// Whether the audit log has every entry between the two ends of its chain.
+/// Whether the audit table contains every entry that the hash chain accounts for.
 fn has_whole_audit_log(tables: &StateTables) -> bool {
     let AuditChain {
         last,

@@ -1,4 +1,4 @@
-//! The rows of webhooks and of their outbox, with their index and queries.
+//! Rows, indexes, and queries for webhooks and their outbox.
 
 use super::State;
 use super::bounds::OUTBOX_LIFE_MS;
@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
-// Key space 33: webhooks. Key: the index of the entry that added one. Rewritten with each cursor.
+// Key space 33: webhooks, keyed by the log index of their creation. Updated whenever the cursor
+// advances.
 
 impl Record for Webhook {
     const TAG: u8 = 33;
@@ -21,14 +22,14 @@ impl Record for Webhook {
     }
 }
 
-// Key space 34: the outbox. Key: the index of the entry. Written if a webhook hears of the entry,
-// removed when all of those have delivered it.
+// Key space 34: the outbox, keyed by log index. A row exists until every matching webhook has
+// delivered it.
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct OutboxEntry(pub(crate) RevocationEntry);
 
 impl OutboxEntry {
-    /// How many revocations and listed sessions it has.
+    /// Returns the number of listed sessions, counting at least one per revocation.
     fn size(&self) -> usize {
         let revocations = self.0.revocations.iter();
         revocations.map(|it| it.sessions.len().max(1)).sum()
@@ -46,7 +47,7 @@ impl Record for OutboxEntry {
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct OutboxIndex {
-    /// For each webhook, the entries that wait for it.
+    /// The undelivered entries of each webhook.
     pub(crate) backlogs: BTreeMap<LogIndex, BTreeSet<LogIndex>>,
     /// The sum of [`OutboxEntry::size`].
     pub(crate) size: usize,
@@ -73,7 +74,7 @@ impl OutboxIndex {
         }
     }
 
-    /// Returns the webhooks for which the entry has waited.
+    /// Removes a row and returns the webhooks that had not delivered it yet.
     pub(crate) fn remove(&mut self, row: &OutboxEntry) -> Vec<LogIndex> {
         self.size -= row.size();
         let backlogs = self.backlogs.iter_mut();
@@ -87,28 +88,25 @@ impl OutboxIndex {
     }
 }
 
-/// The messages that wait for a webhook.
+/// A summary of a webhook's undelivered messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Backlog {
-    /// How many there are.
     pub messages: u64,
-    /// The time of the oldest.
+    /// The timestamp of the oldest message.
     pub since: Option<Timestamp>,
 }
 
 impl State {
-    /// All webhooks, oldest first.
+    /// Returns all webhooks, oldest first.
     pub fn webhooks(&self) -> impl Iterator<Item = &Arc<Webhook>> {
         self.tables.webhooks.values()
     }
 
-    /// The webhook with this name.
     #[must_use]
     pub fn webhook(&self, name: &str) -> Option<&Arc<Webhook>> {
         self.webhooks().find(|it| it.name == name)
     }
 
-    /// What waits for a webhook.
     #[must_use]
     pub fn backlog(&self, webhook: &Webhook) -> Backlog {
         let waiting = self.indexes.outbox.backlogs.get(&webhook.index);
@@ -119,7 +117,7 @@ impl State {
         }
     }
 
-    /// The revocations of the first message after an index that waits for a webhook.
+    /// Returns the webhook's first undelivered message after index `after`.
     #[must_use]
     pub fn next_message(&self, webhook: &Webhook, after: LogIndex) -> Option<RevocationEntry> {
         let waiting = self.indexes.outbox.backlogs.get(&webhook.index)?;
@@ -128,7 +126,7 @@ impl State {
         Some(webhook.heard(&row.0))
     }
 
-    /// The oldest entry of the outbox, if it has waited for too long, or for a removed webhook.
+    /// Returns the oldest outbox entry if it has expired or no webhook needs it anymore.
     pub(crate) fn old_outbox_entry(&self, now: Timestamp) -> Option<LogIndex> {
         let oldest = &self.tables.outbox.first()?.0;
         let is_old = now.ms_since(oldest.at) > OUTBOX_LIFE_MS;

@@ -12,7 +12,7 @@ pub type Join = fn(&mut (dyn FnMut() + Send), &mut dyn FnMut());
 pub(crate) struct Workers(pub(crate) Option<Join>);
 
 impl Workers {
-    /// Drops the threads if they aren't worthwhile for this many rows.
+    /// Disables parallelism if there are too few rows to benefit.
     pub(crate) fn for_rows(self, rows: usize) -> Self {
         Self(self.0.filter(|_| rows >= ROWS_MIN))
     }

@@ -1,4 +1,4 @@
-//! The rows, indexes, and queries for non-session keys.
+//! Rows, indexes, and queries for non-session keys.
 
 use crate::State;
 use crate::rows::StateTables;
@@ -12,27 +12,25 @@ use std::sync::Arc;
 /// The approximate memory overhead of a value, in addition to its key and content. It counts toward
 /// the quota, so it must not change (G9).
 const OVERHEAD_BYTES: u64 = 400;
-/// How many values one page or one count visits at most, because writers wait meanwhile.
+/// The maximum number of values that one query scans, because it blocks writers.
 const VISITED_MAX: usize = 2_000;
 
-// Key space 36: plain values. Key: a number that no other value has ever had. Rewritten by each
-// change, removed by a deletion and after the expiry.
+// Key space 36: non-session values, keyed by an ID that is never reused.
 
 /// The value of a non-session key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlainValue {
     pub(crate) id: u64,
-    /// The index of the entry that last wrote it.
+    /// The index of the entry that last wrote this value.
     pub(crate) version: u64,
-    /// How often all lifetimes had been ended when it was written.
+    /// The era at the time of the write. Starting a new era expires all values that have a TTL.
     pub(crate) era: u64,
-    /// The application that has it.
     pub application: String,
-    /// The hash of its key.
+    /// The hash of the key.
     pub token: TokenHash,
-    /// Its key, encrypted.
+    /// The encrypted key.
     pub name: SealedSecret,
-    /// The number of the Redis database in which it was last written.
+    /// The Redis database selected by the last write.
     pub database: u16,
     /// The value and its expiry.
     pub content: PlainContent,
@@ -48,19 +46,19 @@ impl Record for PlainValue {
 }
 
 impl PlainValue {
-    /// What a value counts for the quota, if its encrypted key and its content have so many bytes.
+    /// Returns the bytes charged against the quota for this encrypted key and value.
     #[must_use]
     pub fn cost(name: &SealedSecret, value: &[u8]) -> u64 {
         OVERHEAD_BYTES + (name.ciphertext.len() + value.len()) as u64
     }
 
-    /// What this value counts for the quota.
+    /// Returns the bytes charged against the quota.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         Self::cost(&self.name, &self.content.value.0)
     }
 
-    /// Differs after each write under its key.
+    /// Returns a version that changes with every write to the key.
     #[must_use]
     pub fn version(&self) -> StoredVersion {
         StoredVersion {
@@ -75,21 +73,21 @@ impl PlainValue {
     }
 }
 
-/// The plain values of one application. Expired ones count until they are deleted.
+/// Totals for an application's non-session values. Expired values are included until they are
+/// deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct PlainCounts {
-    /// How many there are.
     pub values: u64,
-    /// How many have no lifetime.
+    /// The number of values without a TTL.
     pub permanent: u64,
-    /// What they count for the quota.
+    /// The bytes charged against the quota.
     pub bytes: u64,
 }
 
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct PlainIndex {
     by_slot: HashMap<TokenHash, u64>,
-    /// Values of an earlier era come first, because they have ended.
+    /// Values from earlier eras sort first, because they have all expired.
     by_expiry: BTreeSet<(u64, Timestamp, u64)>,
     counts: BTreeMap<String, PlainCounts>,
 }
@@ -133,7 +131,7 @@ impl PlainIndex {
 }
 
 impl State {
-    /// The plain value in a slot, unless it has expired at `now`.
+    /// Returns the value in `slot`, unless it has expired by `now`.
     #[must_use]
     pub fn plain_value(&self, slot: &TokenHash, now: Timestamp) -> Option<&Arc<PlainValue>> {
         self.plain_row(slot).filter(|it| self.is_current(it, now))
@@ -150,35 +148,33 @@ impl State {
         expires_at.is_none_or(|at| now < at && value.era == self.floor().plain_era)
     }
 
-    /// The values that have expired at `now`, the earliest first.
+    /// Returns the values that have expired by `now`, earliest first.
     pub(crate) fn expired_plain(&self, now: Timestamp) -> impl Iterator<Item = &Arc<PlainValue>> {
         let places = self.indexes.plain.by_expiry.iter();
         let values = places.filter_map(|(_, _, id)| self.tables.plain.get(*id));
         values.take_while(move |it| !self.is_current(it, now))
     }
 
-    /// The counts of plain values, by application.
     #[must_use]
     pub fn plain_counts(&self) -> &BTreeMap<String, PlainCounts> {
         &self.indexes.plain.counts
     }
 
-    /// How many plain values have no lifetime; `None` if there are no plain values.
+    /// Counts the non-session values without a TTL. Returns `None` if the table is empty.
     #[must_use]
     pub fn permanent_plain_values(&self) -> Option<u64> {
         let all = self.plain_counts().values().map(|it| it.permanent);
         all.reduce(u64::saturating_add)
     }
 
-    /// The counts of one application.
     #[must_use]
     pub fn plain_in(&self, application: &str) -> PlainCounts {
         let counts = self.plain_counts().get(application);
         counts.copied().unwrap_or_default()
     }
 
-    /// How many plain values an application has at `now`. For a moment after thousands have expired
-    /// together, it is too high.
+    /// Counts an application's unexpired non-session values. May briefly overcount if thousands
+    /// expire at once.
     #[must_use]
     pub fn count_plain(&self, application: &str, now: Timestamp) -> u64 {
         let expired = self.expired_plain(now).take(VISITED_MAX);
@@ -186,8 +182,8 @@ impl State {
         self.plain_in(application).values - expired.count() as u64
     }
 
-    /// At most `most` plain values of an application, from a place on, and the place at which to
-    /// continue. A page may be empty before the end.
+    /// Returns up to `limit` of an application's non-session values, and the cursor for the next
+    /// page. A page may be empty even if more follow.
     #[must_use]
     pub fn plain_page(
         &self,

@@ -1,9 +1,9 @@
 //! Ensures that each write is decided at most once, no matter how many of its attempts reach the
 //! log (G7).
 //!
-//! Each process numbers its writes, and one row records which of its numbers are closed. The row
-//! does not store outcomes, because the process applies the log itself and so sees the outcome of
-//! the first attempt.
+//! Each process numbers its writes, and one row records which numbers are closed (used or
+//! abandoned). The row does not store outcomes, because the process applies the log itself and so
+//! sees the outcome of the first attempt.
 
 use super::State;
 use super::table::Record;
@@ -12,23 +12,22 @@ use curfew_model::domain::LogIndex;
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// The maximum number of remembered processes. At the limit, a new one replaces the least recently
-/// active. That process's attempts are then rejected as too old, unless this many nodes start
-/// within 30 s.
+/// The maximum number of tracked proposers. At the limit, the least recently active one is evicted.
+/// Its retries are by then too old to apply, unless this many nodes start within 30 s.
 pub(crate) const PROPOSERS_MAX: usize = 1_024;
 /// The maximum number of gaps in a process's closed numbers. At the limit, a new gap closes the
 /// oldest, and the process assigns new numbers to the affected writes.
 pub(crate) const GAPS_MAX: usize = 64;
 
-// Key space 35: the processes that propose writes. Key: the id of the process.
+// Key space 35: proposer windows, keyed by proposer ID.
 
-/// Which writes of a process can still be decided.
+/// The sequence numbers that a proposer can still use.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct ProposerWindow {
     id: u64,
-    /// The last entry that decided one of its writes.
+    /// The last entry that contained a new write from this proposer.
     last_index: LogIndex,
-    /// All numbers from this one on are open.
+    /// This number and all higher ones are open.
     next: u64,
     /// The open numbers below `next`, in order.
     gaps: Vec<Range<u64>>,
@@ -44,7 +43,8 @@ impl Record for ProposerWindow {
 }
 
 impl ProposerWindow {
-    /// Closes the number of the ticket, and those that no caller waits for. Returns whether it was open.
+    /// Closes this sequence number and any that the proposer has abandoned. Returns `false` if it
+    /// was already closed.
     fn close(&mut self, sequence_id: WriteSequenceId) -> bool {
         let (number, after) = (sequence_id.number, sequence_id.number.saturating_add(1));
         if number >= self.next {
@@ -67,7 +67,8 @@ impl ProposerWindow {
 }
 
 impl State {
-    /// Whether the entry at `index` may decide the write with this ticket. No later entry may.
+    /// Marks a sequence ID as used by the entry at `index`. Returns `false` if it was already
+    /// closed.
     pub(crate) fn use_sequence_id(
         &mut self,
         index: LogIndex,

@@ -13,35 +13,33 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How many sessions the search for logins without a link visits.
+/// The maximum number of sessions to scan for unlinked logins.
 const UNLINKED_VISITED_MAX: usize = 1_000;
 
-// Key space 30: providers. Key: the index of the entry that added one. Rewritten by each logout.
+// Key space 30: providers, keyed by the log index of their creation. Updated on every logout.
 
-/// A provider that an operator has added.
+/// A registered identity provider and its status.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AddedProvider {
-    /// The log index of the entry that added it.
+    /// The index of the entry that added the provider.
     pub index: LogIndex,
-    /// When it was added.
     pub created_at: Timestamp,
-    /// Its settings.
     pub provider: Arc<Provider>,
-    /// How its tokens fared.
+    /// The results of recent token deliveries from the provider.
     pub attempts: Attempts,
-    /// Whether no logout has ended a session since it was added, or got other URLs.
+    /// True until a logout revokes a session. Reset when the provider's URLs change.
     #[serde(with = "Since::<22>")]
     pub(crate) is_untried: bool,
-    /// When its last logout arrived, if that has ended no session.
+    /// When the last logout arrived, if it matched no session.
     #[serde(with = "Since::<22>")]
     pub missed_at: Option<Timestamp>,
-    /// What its stream of signals has last said about itself.
+    /// The last status reported by the provider's signal stream.
     #[serde(with = "Since::<22>")]
     pub stream: StreamStatus,
-    /// When its last logout token was accepted.
+    /// When the last logout token was accepted.
     #[serde(with = "Since::<22>")]
     pub logout_at: Option<Timestamp>,
-    /// When its last signal that ends sessions was accepted.
+    /// When the last revocation signal was accepted.
     #[serde(with = "Since::<22>")]
     pub signal_at: Option<Timestamp>,
     /// When a logout or signal last arrived, even under earlier settings.
@@ -53,14 +51,14 @@ pub struct AddedProvider {
 }
 
 impl AddedProvider {
-    /// Whether no logout has shown that the way from the provider to the cluster works.
+    /// Whether no logout has confirmed yet that the provider can reach the cluster.
     #[must_use]
     pub fn awaits_logout(&self) -> bool {
-        // Before level 22, only the attempts tell.
+        // Rows written before level 22 only have `attempts`.
         self.is_untried && self.missed_at.is_none() || self.attempts.succeeded_at.is_none()
     }
 
-    /// Whether logouts have arrived, and none of them has ended a session.
+    /// Whether logouts have arrived but none has revoked a session.
     #[must_use]
     pub fn has_only_missed(&self) -> bool {
         self.is_untried && self.missed_at.is_some()
@@ -76,7 +74,7 @@ impl Record for AddedProvider {
     }
 }
 
-// Key space 31: links. Key: the start index of the session. Removed when the session ends.
+// Key space 31: links, keyed by the session's start index. Removed when the session ends.
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct LinkedSession {
@@ -93,17 +91,18 @@ impl Record for LinkedSession {
     }
 }
 
-// Key space 32: logouts at providers. Key: the index of the entry. Removed in order, after an hour.
+// Key space 32: provider logouts, keyed by log index. Removed in order after an hour.
 
-/// A logout that also counts for logins which reach the cluster after it.
+/// A provider logout, retained so that it also applies to logins that arrive out of order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct KeptLogout {
     pub(crate) index: LogIndex,
     pub(crate) at: Timestamp,
-    /// What the records of the sessions have in place of an API key.
+    /// Recorded as the revoker, in place of an API key name.
     pub(crate) by: String,
     pub(crate) logout: ProviderLogout,
-    /// While sessions are left to end: the start index from which unlinked ones are to be visited.
+    /// The start index at which to resume scanning unlinked sessions. `None` once the logout is
+    /// complete.
     pub(crate) next: Option<LogIndex>,
 }
 
@@ -130,7 +129,7 @@ impl Record for KeptLogout {
     }
 }
 
-/// A subject, a time of the provider, and the key of a row.
+/// A subject, a timestamp from the provider's clock, and a row key.
 type Place = (Subject, Timestamp, LogIndex);
 
 #[derive(Clone, Default, PartialEq)]
@@ -140,7 +139,7 @@ pub(crate) struct ProviderIndex {
     links: BTreeSet<Place>,
     links_by_client: BTreeMap<Subject, u64>,
     logouts: BTreeSet<Place>,
-    /// The logouts that have sessions left to end.
+    /// The logouts that still have sessions to revoke.
     pub(crate) unfinished: BTreeSet<LogIndex>,
 }
 
@@ -198,7 +197,7 @@ impl ProviderIndex {
         }
     }
 
-    /// The start indexes of the sessions whose link a logout covers. `index` is that of its entry.
+    /// Returns the start indexes of the linked sessions covered by the logout at log index `index`.
     pub(crate) fn linked(
         &self,
         logout: &ProviderLogout,
@@ -216,7 +215,7 @@ impl ProviderIndex {
         older.chain(younger.filter(move |rev| *rev < index))
     }
 
-    /// The first logout of a subject that is not before this time of the provider.
+    /// Finds the subject's first logout issued at or after `from`, by the provider's clock.
     fn logout_from(&self, subject: Subject, from: Timestamp) -> Option<LogIndex> {
         let later = (subject, from, 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
         self.logouts.range(later).next().map(|(.., index)| *index)
@@ -224,32 +223,30 @@ impl ProviderIndex {
 }
 
 impl State {
-    /// The provider with this name.
     #[must_use]
     pub fn provider(&self, name: &str) -> Option<&Arc<AddedProvider>> {
         let index = self.indexes.providers.by_name.get(name)?;
         self.tables.providers.get(*index)
     }
 
-    /// All providers, oldest first.
+    /// Returns all providers, oldest first.
     pub fn providers(&self) -> impl Iterator<Item = &Arc<AddedProvider>> {
         self.tables.providers.values()
     }
 
-    /// The providers of an application, oldest first; `None` if it has none.
+    /// Returns an application's providers, oldest first, or `None` if it has none.
     #[must_use]
     pub fn providers_of(&self, application: &str) -> Option<&Arc<[Arc<Provider>]>> {
         self.indexes.providers.by_application.get(application)
     }
 
-    /// How many sessions have a link to a provider.
     #[must_use]
     pub fn linked_sessions(&self, provider: &Provider) -> u64 {
         let counts = &self.indexes.providers.links_by_client;
         counts.get(&provider.client()).copied().unwrap_or(0)
     }
 
-    /// The applications that have a login without a link among the newest sessions.
+    /// Returns the applications with a recent login that is not linked to a provider.
     #[must_use]
     pub fn applications_with_unlinked_logins(&self, now: Timestamp) -> BTreeSet<String> {
         let newest = self.indexes.live.newest_first().take(UNLINKED_VISITED_MAX);
@@ -261,20 +258,19 @@ impl State {
             .collect()
     }
 
-    /// Whether a session is linked to this subject.
     #[must_use]
     pub fn has_link_to(&self, subject: Subject) -> bool {
         let places = (subject, Timestamp(0), 0)..=(subject, Timestamp(u64::MAX), LogIndex::MAX);
         self.indexes.providers.links.range(places).next().is_some()
     }
 
-    /// The link of the session that started at `rev`.
+    /// Returns the provider link of the session that started at `rev`.
     #[must_use]
     pub fn link(&self, rev: LogIndex) -> Option<Link> {
         self.tables.links.get(rev).map(|it| it.link)
     }
 
-    /// When a linked session reaches its provider's maximum lifetime, if there is one.
+    /// Returns when a linked session reaches its provider's maximum lifetime, if one is set.
     pub(crate) fn provider_deadline(&self, session: &Session) -> Option<Timestamp> {
         self.providers_of(&session.client_id)?
             .iter()
@@ -295,7 +291,7 @@ impl State {
             })
     }
 
-    /// Whether the cluster has this logout already, or a later one of the same subjects.
+    /// Whether this logout, or a later one for the same subjects, is already recorded.
     #[must_use]
     pub fn has_logout(&self, logout: &ProviderLogout) -> bool {
         let index = &self.indexes.providers;
@@ -303,21 +299,21 @@ impl State {
         subjects.all(|subject| index.logout_from(*subject, logout.issued_at).is_some())
     }
 
-    /// Whether a logout at a provider has sessions left to end.
+    /// Whether any provider logout still has sessions to revoke.
     #[must_use]
     pub fn has_unfinished_logouts(&self) -> bool {
         !self.indexes.providers.unfinished.is_empty()
     }
 
-    /// The logout that has ended this login at the provider.
+    /// Finds a provider logout that covers this login.
     pub(crate) fn logout_of(&self, link: &Link) -> Option<&Arc<KeptLogout>> {
         let (index, mut subjects) = (&self.indexes.providers, link.subjects().into_iter());
         let found = subjects.find_map(|subject| index.logout_from(subject, link.issued_at))?;
         self.tables.logouts.get(found)
     }
 
-    /// The oldest logout, if no login that it covers can still appear. An import or a reindex could
-    /// discover such a login.
+    /// Returns the oldest logout if it is safe to delete. Logouts are retained during an import or
+    /// reindex, which could discover logins that they cover.
     pub(crate) fn old_logout(&self, now: Timestamp) -> Option<LogIndex> {
         let oldest = self.tables.logouts.first()?;
         let is_old = now.ms_since(oldest.at) > PROVIDER_LOGOUT_LIFE_MS || oldest.at > now;

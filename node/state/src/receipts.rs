@@ -10,12 +10,12 @@ use curfew_model::domain::{Ending, LogIndex, Position, Receipt, Session};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How many receipts after an ending are compared with it. Its own receipt is the first, unless the
-/// revocation had several entries.
+/// The maximum number of receipts to scan for a session's revocation. The first one matches unless
+/// the revocation spanned several entries.
 const COMPARED_MAX: usize = 256;
 
-// Key space 24: receipts. Key: the index of the revocation. Written once, removed when newer
-// receipts of the same listener need the room.
+// Key space 24: receipts, keyed by the revocation's log index. Rows are immutable, and evicted by
+// newer receipts from the same listener.
 
 impl Record for Receipt {
     const TAG: u8 = 24;
@@ -26,7 +26,7 @@ impl Record for Receipt {
     }
 }
 
-/// The keys of the receipts, by listener.
+/// Receipt keys, grouped by listener.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct ReceiptShares {
     admin: BTreeSet<LogIndex>,
@@ -34,7 +34,7 @@ pub(crate) struct ReceiptShares {
 }
 
 impl ReceiptShares {
-    /// Adds a receipt, and returns its share.
+    /// Adds a receipt and returns all keys for its listener.
     pub(crate) fn add(&mut self, receipt: &Receipt) -> &mut BTreeSet<LogIndex> {
         let share = if receipt.is_of_admin {
             &mut self.admin
@@ -67,20 +67,19 @@ impl State {
         Outcome::Done(())
     }
 
-    /// The receipt of the revocation at this position.
+    /// Returns the receipt for the revocation at `position`.
     #[must_use]
     pub fn receipt(&self, position: Position) -> Option<&Arc<Receipt>> {
         self.receipt_at(position.index)
             .filter(|receipt| receipt.cluster == position.cluster)
     }
 
-    /// The receipt of the revocation with this log index.
     #[must_use]
     pub fn receipt_at(&self, index: LogIndex) -> Option<&Arc<Receipt>> {
         self.tables.receipts.get(index)
     }
 
-    /// The receipt of the revocation that has caused the ending of a session.
+    /// Finds the receipt for the revocation that ended `session`.
     #[must_use]
     pub fn receipt_of(&self, session: &Session, ending: &Ending) -> Option<&Arc<Receipt>> {
         let mut later = self

@@ -1,5 +1,4 @@
-//! A table holds all rows of one kind in key order. The [`Record`] implementation of a type defines
-//! the kind.
+//! Ordered tables, each holding the rows of one [`Record`] type.
 
 use super::chunks::Chunks;
 use super::ledger::Ledger;
@@ -14,12 +13,13 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// How many counts of changes a [`PackedTable`] has. Rows share them. Together they need 256 KiB.
+/// The number of change counters in a [`PackedTable`] (256 KiB in total). Multiple rows share a
+/// counter.
 const COUNTS: usize = 65_536;
 
-/// One kind of row.
+/// A type that is stored as a table row.
 pub(crate) trait Record: Serialize + DeserializeOwned {
-    /// The first byte of the keys of this kind. It is never reused for another kind.
+    /// The first byte of every key in this table. Tags are never reused.
     const TAG: u8;
     /// The part of the key that orders the rows.
     type Key: RowKey;
@@ -31,11 +31,11 @@ pub(crate) trait Record: Serialize + DeserializeOwned {
 pub(crate) trait RowKey: Ord + Copy + Debug {
     fn append_to(self, bytes: &mut Vec<u8>);
 
-    /// How many keys there can be from `first` up to, but not including, this key.
+    /// Returns the number of possible keys in `first..self`.
     fn keys_since(self, first: Self) -> usize;
 }
 
-/// A kind that has only one row needs no key.
+/// The key of a single-row table.
 impl RowKey for () {
     fn append_to(self, _: &mut Vec<u8>) {}
 
@@ -44,7 +44,7 @@ impl RowKey for () {
     }
 }
 
-/// Log indexes and node ids.
+/// Used for log indexes and node IDs.
 impl RowKey for LogIndex {
     fn append_to(self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.to_be_bytes());
@@ -55,7 +55,7 @@ impl RowKey for LogIndex {
     }
 }
 
-/// All rows of one kind.
+/// A table of decoded records.
 pub(crate) struct Table<R: Record>(Chunks<R::Key, Arc<R>>);
 
 impl<R: Record> Table<R> {
@@ -101,8 +101,7 @@ impl<R: Record> Table<R> {
             .map(|(key, record)| (key_bytes::<R>(*key), codec::encode(&**record)))
     }
 
-    /// Loads a row that [`Table::rows`] returned. Refuses a row that would not be encoded to the
-    /// same bytes again.
+    /// Loads a row produced by [`Table::rows`]. Rejects non-canonical encodings.
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let record: R = decode_canonical(value)?;
         if key_bytes::<R>(record.key()) != key {
@@ -116,7 +115,7 @@ impl<R: Record> Table<R> {
 }
 
 impl<R: Record<Key = ()>> Table<R> {
-    /// The only row of this kind, if it exists.
+    /// Returns the table's single row, if it exists.
     pub(crate) fn only(&self) -> Option<&Arc<R>> {
         self.get(())
     }
@@ -134,7 +133,7 @@ impl<R: Record> Default for Table<R> {
     }
 }
 
-/// Decodes a row, and rejects it unless the record would be encoded to the same bytes again.
+/// Decodes a row, and rejects it unless re-encoding produces the same bytes.
 fn decode_canonical<R: Record>(value: &[u8]) -> Result<R, LoadError> {
     let record: R = codec::decode(value).map_err(|source| LoadError::Unreadable {
         tag: R::TAG,
@@ -154,7 +153,6 @@ fn shared_row<R: Record>(record: &R, likely_level: Option<u32>) -> Arc<[u8]> {
     codec::with_encoded(record, likely_level, |bytes, _| Arc::from(bytes))
 }
 
-/// The key under which a row is stored.
 pub(crate) fn key_bytes<R: Record>(key: R::Key) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + size_of::<R::Key>());
     bytes.push(R::TAG);
@@ -162,7 +160,7 @@ pub(crate) fn key_bytes<R: Record>(key: R::Key) -> Vec<u8> {
     bytes
 }
 
-/// Checks the rule for keys: they sort as their bytes do, and begin with their tag.
+/// Asserts that encoded keys preserve order and start with the table's tag.
 #[cfg(test)]
 pub(crate) fn assert_order<R: Record>(one: R::Key, other: R::Key) {
     let (a, b) = (key_bytes::<R>(one), key_bytes::<R>(other));
@@ -174,36 +172,37 @@ pub(crate) fn assert_order<R: Record>(one: R::Key, other: R::Key) {
     assert!(a.starts_with(&[R::TAG]) && b.starts_with(&[R::TAG]));
 }
 
-/// All rows of a kind with millions of rows. It holds each row as the bytes that are stored, which
-/// take much less memory than the record, and decodes the record at each use.
+/// A table for millions of rows. It stores them encoded to save memory, and decodes them on each
+/// access.
 pub(crate) struct PackedTable<R: Record> {
     rows: Chunks<R::Key, Arc<[u8]>>,
-    /// How often a row has changed, for each group of rows. A copy of the table has its own counts.
+    /// Change counters, each shared by a group of rows. A clone of the table gets new counters.
     changes: ChangeCounts,
-    /// The format level of the row that was last written. The next one usually has the same.
+    /// The format level of the last written row, used as a hint for the next one.
     last_level: Option<u32>,
 }
 
-/// The stored row of a session at some time.
+/// A snapshot of a session's encoded row.
 ///
-/// Finding a row among millions takes several reads of memory that is not in the cache of the
-/// processor. So a reader that looks again first compares the number of changes.
+/// A lookup among millions of rows incurs several CPU cache misses, so checking whether the
+/// snapshot is current compares a change counter first.
 pub struct SessionRow {
     rev: LogIndex,
     row: Arc<[u8]>,
     changes: ChangeCounts,
-    /// The number of changes when the row was last found.
+    /// The value of the change counter when the row was last looked up.
     change: AtomicU32,
 }
 
 impl SessionRow {
-    /// The log index of the session's start.
+    /// Returns the session's start index.
     pub(crate) fn rev(&self) -> LogIndex {
         self.rev
     }
 }
 
-/// The counts are made in blocks: one by one, they take half of the time of this crate's tests.
+/// Counters are initialized in blocks, because initializing them individually doubles this crate's
+/// test time.
 type ChangeCounts = Arc<[[AtomicU32; COUNTS_PER_BLOCK]]>;
 const COUNTS_PER_BLOCK: usize = 256;
 
@@ -225,19 +224,19 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.len()
     }
 
-    /// The keys from one on, without decoding their rows.
+    /// Returns the keys starting at `from`, without decoding their rows.
     pub(crate) fn keys_from(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> {
         self.rows.range(from..).map(|(key, _)| *key)
     }
 
-    /// Whether the row of this record's key is exactly this record. Encoding it takes less time than
-    /// decoding the row.
+    /// Whether the stored row equals `record`. Compares encodings, because encoding is faster than
+    /// decoding.
     pub(crate) fn has_record(&self, record: &R) -> bool {
         let row = self.rows.get(record.key());
         row.is_some_and(|row| is_encoded_as(record, row))
     }
 
-    /// The row of this key as it is stored.
+    /// Returns the encoded row for `rev`.
     pub(crate) fn row(&self, rev: LogIndex) -> Option<SessionRow> {
         let row = self.rows.get(rev)?.clone();
         let change = count_of(&self.changes, rev).load(Ordering::Relaxed).into();
@@ -249,7 +248,7 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         })
     }
 
-    /// Whether this table still has the row.
+    /// Whether the row is unchanged since it was read.
     pub(crate) fn has(
         &self,
         SessionRow {
@@ -274,7 +273,7 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         is_there
     }
 
-    /// How many bytes the row of this key has. A missing row has 0.
+    /// Returns the row's size in bytes, or 0 if it does not exist.
     pub(crate) fn bytes_of(&self, key: LogIndex) -> usize {
         self.rows.get(key).map_or(0, |row| row.len())
     }
@@ -290,7 +289,7 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.range(range).map(|(_, row)| record(row))
     }
 
-    /// The rows below a key as they are stored, the highest key first.
+    /// Returns the encoded rows below `key`, in descending order.
     pub(crate) fn stored_below(
         &self,
         key: LogIndex,
@@ -298,7 +297,7 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.range(..key).rev()
     }
 
-    /// Returns how many bytes the row has.
+    /// Writes a record and returns its encoded size.
     pub(crate) fn put(&mut self, record: &R, ledger: &mut Ledger) -> usize {
         let key = record.key();
         let new = shared_row(record, self.last_level);
@@ -357,13 +356,12 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         })
     }
 
-    /// The total length of all rows. Takes linear time.
+    /// Returns the total size of all rows. Takes linear time.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.rows.iter().map(|(_, row)| row.len() as u64).sum()
     }
 
-    /// Takes the row with this stored key from `earlier`, if both tables have the same one. Then it
-    /// is in memory only once.
+    /// Reuses the allocation from `previous` if both tables have the same row for `key`.
     pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
         if let Some(index) = index_in(key)
             && let Some(row) = earlier.rows.get(index)

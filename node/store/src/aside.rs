@@ -1,4 +1,5 @@
-//! Moves a store aside, so that a new one can take its place in the same data directory.
+//! Moves a store into a subdirectory, so that disaster recovery can create a new one in the same
+//! data directory.
 
 use super::disk;
 use super::error::OpenError;
@@ -10,31 +11,32 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "curfew_consensus::store::aside";
 
-/// The subdirectory that gets the old store.
+/// The subdirectory that the old store is moved to.
 pub(crate) const ASIDE: &str = "before-recovery";
 
-/// A file in that subdirectory, from before the first file is moved until the new store is
-/// complete.
+/// A flag file that exists in the archive directory from before the first file is moved until the
+/// new store is complete.
 const UNFINISHED: &str = "UNFINISHED";
 
-/// Moves a store back if the process ended before the new store was complete. Called before a
-/// directory is opened. Blocking.
+/// Restores the archived store if the process exited before the new store was complete. Call this
+/// before opening the directory. Blocking.
 ///
 /// # Errors
-/// When the recovery is still running, or a file cannot be moved.
+/// Fails if the recovery is still running or a file cannot be moved.
 pub fn undo_interrupted(data_dir: &Path) -> Result<(), OpenError> {
     let aside = data_dir.join(ASIDE);
     if !aside.join(UNFINISHED).exists() {
         return Ok(());
     }
-    // The recovery holds the lock of the old store, or that of the new one.
+    // A running recovery holds the lock on either the old or the new store.
     if [data_dir, &aside].into_iter().any(is_in_use) {
         return Err(OpenError::Locked(data_dir.to_owned()));
     }
     let failed = |error| OpenError::failed("move the store back from", &aside, error);
     if !data_dir.join("FORMAT").exists() && aside.join("FORMAT").exists() {
-        // A file that is in both places belongs to the unfinished new store, so it is replaced. The
-        // header is moved last. So if this is interrupted too, the next start continues here.
+        // A file that already exists at the destination belongs to the unfinished new store, so
+        // replace it. The header moves last, so that the next startup resumes an interrupted
+        // rollback.
         let mut names: Vec<_> = own_names().collect();
         names.reverse();
         for name in names {
@@ -55,7 +57,7 @@ pub fn undo_interrupted(data_dir: &Path) -> Result<(), OpenError> {
     finish(&aside).map_err(failed)
 }
 
-/// Removes the mark of an unfinished recovery, and the subdirectory if it has no store.
+/// Removes the flag file, and also the archive directory if it contains no store.
 fn finish(aside: &Path) -> io::Result<()> {
     disk::remove(&aside.join(UNFINISHED))?;
     if aside.join("FORMAT").exists() {
@@ -65,25 +67,22 @@ fn finish(aside: &Path) -> io::Result<()> {
     disk::sync_parent(aside)
 }
 
-/// A store that was moved aside. Unless [`keep`](Self::keep) is called, it is moved back when this
-/// value is dropped.
+/// A store that was moved to the archive directory. It is moved back on drop unless
+/// [`commit`](Self::commit) is called.
 pub struct SetAside {
     data_dir: PathBuf,
-    /// The files that were moved, in this order. The header is the first, so that no half of a
-    /// store can be started.
+    /// The files in the order they were moved. The header moves first, so that a partial store
+    /// can't be opened.
     moved: Vec<&'static str>,
     is_kept: bool,
     _lock: DirectoryLock,
 }
 
 impl SetAside {
-    /// Checks that no earlier store is still aside. Blocking.
-    ///
-    /// # Errors
-    /// When one is.
+    /// Fails if the archive from an earlier recovery still exists. Blocking.
     pub fn check_place(data_dir: &Path) -> Result<(), OpenError> {
         let aside = data_dir.join(ASIDE);
-        // A recovery that was killed before it wrote its mark has left an empty directory.
+        // A recovery that was killed before writing its flag file leaves an empty directory.
         let _ = fs::remove_dir(&aside);
         if !aside.exists() {
             return Ok(());
@@ -94,12 +93,11 @@ impl SetAside {
         Err(OpenError::failed("create", &aside, error))
     }
 
-    /// Moves everything that belongs to the store into a subdirectory. Secrets and other files
-    /// stay. Blocking.
+    /// Moves the store's files into the archive directory, leaving secrets and other files in
+    /// place. Blocking.
     ///
     /// # Errors
-    /// When a process uses the directory, an earlier store is still aside, or a file cannot be
-    /// moved.
+    /// Fails if the directory is in use, an earlier archive exists, or a file cannot be moved.
     pub fn begin(data_dir: &Path) -> Result<Self, OpenError> {
         let lock = lock(data_dir)?;
         Self::check_place(data_dir)?;
@@ -129,13 +127,12 @@ impl SetAside {
         Ok(set_aside)
     }
 
-    /// Leaves the store in the subdirectory, because the new one is complete. Returns the path of
-    /// the subdirectory.
+    /// Makes the move permanent once the new store is complete, and returns the archive's path.
     #[must_use]
     pub fn keep(mut self) -> PathBuf {
         self.is_kept = true;
         let aside = self.data_dir.join(ASIDE);
-        // If this fails, the next start removes the mark.
+        // If this fails, the next startup removes the flag file.
         let _ = finish(&aside);
         aside
     }
@@ -183,7 +180,7 @@ mod tests {
         drop(opened);
         fs::write(data_dir.join("cluster.secret"), "secret").unwrap();
 
-        // A process has ended before it wrote its mark.
+        // Simulate a crash before the flag file was written.
         fs::create_dir(data_dir.join(ASIDE)).unwrap();
         let set_aside = SetAside::begin(&data_dir).unwrap();
         assert!(!data_dir.join("FORMAT").exists() && data_dir.join("cluster.secret").exists());
@@ -191,8 +188,7 @@ mod tests {
         assert!(!data_dir.join(ASIDE).exists());
         assert!(home.open().unwrap().resumed, "the store is whole again");
 
-        // The process ends while the new store is being created, or while the files are being
-        // moved.
+        // Simulate a crash while creating the new store or while moving the files.
         for moved in [usize::MAX, 3, 0] {
             let set_aside = SetAside::begin(&data_dir).unwrap();
             assert!(
@@ -228,13 +224,12 @@ mod tests {
         assert!(refused.to_string().contains("delete it"), "{refused}");
     }
 
-    /// Leaves what a process leaves that is killed during the recovery.
+    /// Drops the archive without restoring it, as if the process had been killed.
     fn killed(mut set_aside: SetAside) -> PathBuf {
         set_aside.is_kept = true;
         set_aside.data_dir.join(ASIDE)
     }
 
-    /// Leaves what a process leaves that is killed while it creates a store.
     fn begin_store(data_dir: &Path) {
         fs::write(data_dir.join("FORMAT.part"), "half").unwrap();
         fs::create_dir(data_dir.join("log")).unwrap();
@@ -245,7 +240,7 @@ mod tests {
         let home = Home::new();
         let data_dir = home.settings().data_dir;
         drop(home.open().unwrap());
-        // The second recovery is killed when its new store is complete.
+        // The second recovery is killed right after completing its new store.
         for end in [SetAside::keep, killed] {
             let set_aside = SetAside::begin(&data_dir).unwrap();
             let meta = SnapshotMeta {
@@ -263,7 +258,7 @@ mod tests {
                 home.open().unwrap().identity.cluster_id(),
                 Some(ClusterId(7))
             );
-            // An operator deletes the new store, and a restore is killed.
+            // An operator deletes the new store and starts a restore, which is killed.
             for name in own_names() {
                 disk::remove(&data_dir.join(name)).unwrap();
             }

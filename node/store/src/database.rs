@@ -1,9 +1,8 @@
-//! One sled database in one directory, with a sync that guarantees durability.
+//! A sled database with a sync that guarantees durability.
 //!
-//! On Linux, sled's `flush()` calls `sync_file_range`, which covers neither the metadata nor the
-//! cache of the drive. So after each flush, the file of the database is synced through a separate
-//! handle. When a database is created or opened, its `conf` file, its directory and the parent
-//! directory are synced too.
+//! On Linux, sled's `flush()` calls `sync_file_range`, which flushes neither file metadata nor the
+//! drive's cache, so each flush is followed by a sync through a separate file handle. Creating or
+//! opening a database also syncs its `conf` file, its directory, and the parent directory.
 
 use super::disk::{self, Syncer};
 use super::error::{OpenError, StoreError};
@@ -18,26 +17,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The key of the record that names the store to which the database belongs.
+/// The key that holds the ID of the owning store.
 const OWNER_KEY: &[u8] = b"mstore";
 
-/// The extension of a page table that sled has not finished.
+/// The file extension of a page table that sled is still writing.
 const UNFINISHED: &str = "generating";
 
-/// sled's own threads release the file a moment after the database is closed, so opening is tried
-/// again. This process holds the lock of the data directory, so no other process can have the
-/// database open.
+/// Opening is retried because sled's threads hold the file lock briefly after a close. No other
+/// process can have the database open, because this one has locked the data directory.
 const LET_GO_TRIES: usize = 200;
 const LET_GO_PAUSE: Duration = Duration::from_millis(10);
 
-/// sled looks at the limit of its cache only after 64 uses of one of its 256 parts. A pass over long
-/// records has few uses, and would leave 500 MB in memory. So a record gets one use for this many bytes.
+/// sled enforces its cache limit only after 64 accesses to one of its 256 shards, so a scan over
+/// large records would leave 500 MB in memory. To force eviction, each record is accessed once for
+/// every 512 bytes of its size.
 const BYTES_PER_USE: usize = 512;
 
-/// A key or a value that was read.
 pub(crate) type StoredBytes = sled::IVec;
 
-/// An open database.
 pub(crate) struct Database {
     db: sled::Db,
     file: File,
@@ -47,7 +44,7 @@ pub(crate) struct Database {
     syncer: Arc<dyn Syncer>,
 }
 
-/// Changes that are applied together or not at all.
+/// A set of changes that is applied atomically.
 #[derive(Default)]
 pub(crate) struct Batch {
     changes: sled::Batch,
@@ -65,12 +62,10 @@ impl Batch {
         self.len += 1;
     }
 
-    /// Writes a sealed record.
     pub(crate) fn seal(&mut self, key: &[u8], body: &[u8]) {
         self.insert(key, &seal(key, body));
     }
 
-    /// How many changes it holds.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -82,7 +77,7 @@ impl Database {
         Self::create_with(dir, cache_bytes, owner, Arc::new(disk::RealSync)).map(drop)
     }
 
-    /// Creates and opens an empty database with the owner and the settings of this one.
+    /// Creates an empty database with the same owner and settings.
     pub(crate) fn create_another(&self, dir: &Path) -> Result<Self, StoreError> {
         let created =
             Self::create_with(dir, self.cache_bytes, self.owner, Arc::clone(&self.syncer));
@@ -114,7 +109,7 @@ impl Database {
         Ok(database)
     }
 
-    /// Opens the database that `create` made for `owner`.
+    /// Opens an existing database and checks that it belongs to `owner`.
     pub(crate) fn open(
         dir: &Path,
         cache_bytes: u64,
@@ -155,7 +150,7 @@ impl Database {
                     io::Error::new(io::ErrorKind::WouldBlock, "its file is locked"),
                 ))
             })?;
-        // sled creates all its files while it opens, with the permissions that the umask leaves.
+        // sled creates all of its files during open, with default permissions.
         disk::make_private(dir)
             .map_err(|error| OpenError::failed("restrict access to", dir, error))?;
         let path = dir.join("db");
@@ -174,14 +169,15 @@ impl Database {
         &self.dir
     }
 
-    /// Applies the changes. They are readable at once, and durable after the next `sync`.
+    /// Applies a batch. Its changes are visible immediately and durable after the next `sync`.
     pub(crate) fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         self.db
             .apply_batch(batch.changes)
             .map_err(|error| self.failed("write to", error))
     }
 
-    /// As [`Self::apply`], for one record. A batch would stop all other databases of the process meanwhile.
+    /// Writes a single record. Unlike a batch, this doesn't block the other sled databases in the
+    /// process.
     pub(crate) fn insert(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         self.db
             .insert(key, value)
@@ -189,8 +185,8 @@ impl Database {
         self.count_uses(key, value)
     }
 
-    /// The same database after its directory was renamed. An open sled needs its path only for long
-    /// pages, which do not occur (fields.rs).
+    /// Updates the path after the directory was renamed. Once open, sled uses its path only for
+    /// blob files, which the store avoids (see codec.rs).
     pub(crate) fn moved_to(self, dir: &Path) -> Self {
         Self {
             dir: dir.to_owned(),
@@ -198,13 +194,12 @@ impl Database {
         }
     }
 
-    /// The size of its file.
     pub(crate) fn file_bytes(&self) -> Result<u64, StoreError> {
         let found = self.file.metadata().map(|file| file.len());
         found.map_err(|error| StoreError::failed("inspect", &self.dir, error))
     }
 
-    /// Returns when everything that was applied is on stable storage.
+    /// Flushes all applied changes to stable storage.
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
         self.db
             .flush()
@@ -224,14 +219,14 @@ impl Database {
         Ok(value)
     }
 
-    /// See [`BYTES_PER_USE`].
+    /// See [`BYTES_PER_CACHE_ACCESS`].
     fn count_uses(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         (0..value.len() / BYTES_PER_USE)
             .try_for_each(|_| self.db.get(key).map(drop))
             .map_err(|error| self.failed("read", error))
     }
 
-    /// The body of the sealed record under `key`.
+    /// Reads a record, verifies its checksum, and returns its body.
     pub(crate) fn sealed(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let Some(record) = self.get(key)? else {
             return Ok(None);
@@ -245,7 +240,7 @@ impl Database {
         Ok(Some(body.to_vec()))
     }
 
-    /// The sealed record under `key`, decoded.
+    /// Reads, verifies, and decodes a record.
     pub(crate) fn record<T>(
         &self,
         key: &[u8],
@@ -262,8 +257,7 @@ impl Database {
         })
     }
 
-    /// The records whose keys are at least `from` and less than `to`, in key order. The iterator
-    /// works from both ends.
+    /// Iterates over the records in `from..to` in key order.
     pub(crate) fn range<'a>(
         &'a self,
         from: &[u8],
@@ -296,12 +290,12 @@ impl Database {
     }
 }
 
-/// Removes page tables that sled has not finished.
+/// Removes page tables that sled did not finish writing.
 ///
-/// At each open, sled writes its page table to `snap.<position>.generating` and then renames the
-/// file. A full disk or a kill leaves that file behind. The next open would take it for the newest
-/// page table and report corruption. It can be removed, because the database file and the last
-/// finished page table hold all data.
+/// On every open, sled writes its page table to `snap.<position>.generating` and then renames it.
+/// If a crash or a full disk leaves that file behind, the next open mistakes it for the newest page
+/// table and reports corruption. Removing it is safe, because the database file and the previous
+/// page table contain all the data.
 fn remove_unfinished(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();

@@ -1,4 +1,4 @@
-//! The data directory: its lock, its header, its identity, and its creation.
+//! Creates, locks, and identifies the data directory.
 //!
 //! ```text
 //! LOCK        held by the process that uses the directory
@@ -31,14 +31,12 @@ use tracing::info;
 
 const LOG_TARGET: &str = "curfew_consensus::store::directory";
 
-/// The format of everything inside the data directory.
 const FORMAT_VERSION: u16 = 4;
-/// The format of stores without segments in the log, and without blocks in the tables.
+/// The format that predates log segments and table blocks.
 const EARLIER_FORMAT: u16 = 3;
 const MAGIC_LINE: &str = "curfew-store";
-/// Endings of names that a directory may hold before its store is created: secrets that were put
-/// there first, notes of a deleted store, the `lost+found` of an ext4 file system, and a store that
-/// was moved aside.
+/// Files that may exist before the store is created: provisioned secrets, metadata from a deleted
+/// store, ext4's `lost+found`, and an archived store.
 const NEIGHBOURS: [&str; 9] = [
     ".key",
     ".secret",
@@ -51,7 +49,7 @@ const NEIGHBOURS: [&str; 9] = [
     ASIDE,
 ];
 
-/// A locked data directory. Every part of the store that uses the directory holds a clone.
+/// A locked data directory. The lock is released when the last clone is dropped.
 #[derive(Clone)]
 pub struct Directory(Arc<Locked>);
 
@@ -65,7 +63,6 @@ struct Locked {
 pub struct OpenDirectory {
     pub(crate) directory: Directory,
     pub(crate) store: StoreUuid,
-    /// Whether the store existed before.
     pub(crate) resumed: bool,
 }
 
@@ -121,8 +118,8 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Creates an empty store, except for its header. So the store does not exist before
-    /// [`Self::complete`].
+    /// Creates an empty store, which remains incomplete until [`Self::commit`] publishes its
+    /// header.
     pub fn create(&self, settings: &DataSettings, store: StoreUuid) -> Result<(), OpenError> {
         let format = self.format();
         let part = disk::part_of(&format);
@@ -153,12 +150,11 @@ impl Directory {
         Marker::create(self.marker(), store).map_err(at(&self.marker()))
     }
 
-    /// False for a store of format 3.
     pub(crate) fn has_newest_format(&self) -> bool {
         self.0.has_newest_format.load(Ordering::Relaxed)
     }
 
-    /// Changes a store of format 3 to the newest format.
+    /// Upgrades a format 3 store to the latest format.
     pub fn upgrade_format(&self, store: StoreUuid) -> Result<(), StoreError> {
         let (segments, format) = (self.segments(), self.format());
         self.create_segments()
@@ -176,17 +172,15 @@ impl Directory {
         disk::sync_parent(&segments)
     }
 
-    /// Writes the header. From now on the store exists.
+    /// Marks the store as complete by renaming its header into place.
     pub(crate) fn complete(&self) -> Result<(), OpenError> {
         let format = self.format();
         disk::rename(&disk::part_of(&format), &format)
             .map_err(|error| OpenError::failed("create", &format, error))
     }
 
-    /// Removes a store that is not complete.
     pub(crate) fn remove_incomplete(&self) -> io::Result<()> {
-        // Remove the mark of an incomplete store last, so that an interruption leaves a directory
-        // that can be used.
+        // Remove `FORMAT.part` last, so that the directory is still usable if this is interrupted.
         let (marks, rest): (Vec<&str>, Vec<&str>) =
             OWN.iter().partition(|name| **name == "FORMAT.part");
         rest.into_iter()
@@ -194,8 +188,8 @@ impl Directory {
             .try_for_each(|name| disk::remove(&self.path().join(name)))
     }
 
-    /// Takes the permissions of all other users away from the directory and from everything that
-    /// the store has made in it. The directory must be known to be a data directory.
+    /// Restricts the directory and the store's files to their owner. The caller must have verified
+    /// that this is a data directory.
     fn make_private(&self) -> Result<(), OpenError> {
         let path = self.path();
         let failed = |error| OpenError::failed("restrict access to", path, error);
@@ -227,7 +221,6 @@ impl Directory {
         self.path().join("cluster")
     }
 
-    /// Writes the cluster id durably.
     pub(crate) fn set_cluster(&self, id: ClusterId) -> io::Result<()> {
         disk::replace(&self.cluster(), format!("{id}\n").as_bytes())
     }
@@ -257,7 +250,7 @@ impl Directory {
     }
 }
 
-/// The ids of this disk: the store's own uuid, and the cluster that the disk belongs to.
+/// The IDs of a store and of the cluster it belongs to.
 #[derive(Clone)]
 pub struct Identity(Arc<KnownDirectory>);
 
@@ -285,13 +278,13 @@ impl Identity {
         })))
     }
 
-    /// The random id of this disk, drawn when the store was created.
+    /// Returns the random ID that was generated when the store was created.
     #[must_use]
     pub fn store_uuid(&self) -> StoreUuid {
         self.0.store
     }
 
-    /// The cluster that this disk belongs to; `None` until the node has formed or joined one.
+    /// Returns the cluster ID, or `None` if the node has not formed or joined a cluster yet.
     #[must_use]
     pub fn cluster_id(&self) -> Option<ClusterId> {
         *self
@@ -301,11 +294,11 @@ impl Identity {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the cluster id durably. It can never be changed. Blocking.
+    /// Persists the cluster ID, which can't be changed afterward. Blocking.
     ///
     /// # Errors
-    /// `AlreadyExists` if the disk belongs to another cluster; otherwise the error of the file
-    /// system.
+    /// Returns `AlreadyExists` if the store belongs to another cluster, or an I/O error if the
+    /// write fails.
     pub fn set_cluster_id(&self, id: ClusterId) -> io::Result<()> {
         let mut known = self
             .0
@@ -339,8 +332,8 @@ fn make_private_dir(path: &Path) -> Result<(), OpenError> {
     disk::sync_parent(path).map_err(failed)
 }
 
-/// Refuses a directory that other users may write to, if this process cannot change that.
-/// `make_private` handles the directories that it can change.
+/// Rejects a directory that is writable by other users, unless `make_private` can fix its
+/// permissions.
 fn refuse_shared(path: &Path) -> Result<(), OpenError> {
     let meta = fs::metadata(path).map_err(|error| OpenError::failed("inspect", path, error))?;
     let mode = meta.permissions().mode() & 0o7777;
@@ -364,8 +357,8 @@ fn stays_shared(mode: u32, owner: u32, process_user: u32) -> bool {
     mode & 0o022 != 0 && (owner != process_user || mode & 0o1000 != 0)
 }
 
-/// Refuses a directory without a header, unless it holds only the files of `NEIGHBOURS` and the
-/// remains of an interrupted creation.
+/// Rejects a directory that has no store header but contains unrelated files. Leftovers from an
+/// interrupted creation are allowed.
 fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
     let failed = |error| OpenError::failed("read", path, error);
     if path.join("FORMAT").exists() {
@@ -384,10 +377,11 @@ fn refuse_foreign(path: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// Checks that a store can be created in this directory, which need not exist. Changes nothing.
+/// Checks that a store can be created in `data_dir`, which need not exist.
 ///
 /// # Errors
-/// [`OpenError::Taken`] if it has a store, or as [`Store::open`](super::Store::open).
+/// Returns [`OpenError::AlreadyExists`] if it contains a store. See
+/// [`Store::open`](super::Store::open) for other errors.
 pub fn check_vacant(data_dir: &Path) -> Result<(), OpenError> {
     if !data_dir.exists() {
         return Ok(());
@@ -399,17 +393,13 @@ pub fn check_vacant(data_dir: &Path) -> Result<(), OpenError> {
     refuse_foreign(data_dir)
 }
 
-/// Whether the store in this data directory belongs to a cluster.
 #[must_use]
 pub fn belongs_to_cluster(data_dir: &Path) -> bool {
     data_dir.join("cluster").exists()
 }
 
-/// Checks that this process runs as the owner of the directory, if the directory exists. The node
-/// runs as that owner, and could not read files that another user writes there.
-///
-/// # Errors
-/// [`OpenError::NotOwner`].
+/// Checks that the current user owns the directory, if it exists. The node runs as the owner and
+/// couldn't read files written by another user.
 pub fn check_owner(path: &Path) -> Result<(), OpenError> {
     match fs::metadata(path) {
         Ok(found) if found.uid() != rustix::process::geteuid().as_raw() => {
@@ -426,7 +416,7 @@ fn format_text(store: StoreUuid) -> String {
     format!("{MAGIC_LINE}\nformat {FORMAT_VERSION}\nstore {store}\n")
 }
 
-/// The format and the store's uuid from its header; `None` when there is no header.
+/// Returns the format version and store ID, or `None` if the header doesn't exist.
 fn read_format(path: &Path) -> Result<Option<(u16, StoreUuid)>, OpenError> {
     let text = match fs::read(path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),

@@ -8,19 +8,18 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// The extension of a file that is not finished yet.
 pub(crate) const PART: &str = "part";
-/// The extension of a directory that has made way for a new one.
+/// The extension of a directory that is being replaced.
 const OLD: &str = "old";
 
-/// Makes what was written to the file of a database durable. The product uses [`RealSync`]; tests
-/// use a sync that waits, counts or fails.
+/// Syncs a file to disk. Production code uses [`DataSyncer`]; tests substitute an implementation
+/// that stalls, counts, or fails.
 pub trait Syncer: Send + Sync + 'static {
-    /// Returns once the bytes of `file`, which lies at `path`, are on stable storage.
+    /// Blocks until the contents of `file` are on stable storage.
     fn sync(&self, path: &Path, file: &File) -> io::Result<()>;
 }
 
-/// Calls `fdatasync`, which covers the bytes of the file, its length, and the cache of the drive.
+/// Calls `fdatasync`, which persists the file's contents and length and flushes the drive's cache.
 pub struct RealSync;
 
 impl Syncer for RealSync {
@@ -29,39 +28,38 @@ impl Syncer for RealSync {
     }
 }
 
-/// Replaces the content of the file at `path`. After any crash, a reader finds either the old bytes
-/// or the new ones.
+/// Replaces a file atomically: after a crash, it has either the old or the new contents.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let part = part_of(path);
     write_synced(&part, bytes)?;
     rename(&part, path)
 }
 
-/// As [`replace`], for a file that must be written on a full disk too. The new bytes go into a
-/// spare file. Then the two files swap names, and the old file becomes the next spare. This needs
-/// no new room once [`keep_spare`] has created the first spare.
+/// Like [`replace`], but works on a full disk once [`ensure_spare`] has allocated a spare file. The
+/// bytes are written to the spare, which then swaps names with the original.
 pub(crate) fn replace_with_spare(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let spare = part_of(path);
     write_over(&spare, bytes)?;
     match renameat_with(CWD, &spare, CWD, path, RenameFlags::EXCHANGE) {
         Ok(()) => sync_parent(path),
-        // Not every file system can swap two names.
+        // Not every file system supports an atomic exchange.
         Err(_) => rename(&spare, path),
     }
 }
 
-/// Puts the synced directory at [`part_of`] in the place of `dir`. After that, or after any crash,
-/// [`settle_dir`] leaves either the old directory or the new one.
+/// Replaces `dir` with the synced directory at its [`temp_path`]. Call [`clean_up_replaced_dir`]
+/// afterward, or after a crash, to leave exactly one of the two.
 pub(crate) fn replace_dir(dir: &Path) -> io::Result<()> {
     let new = part_of(dir);
     match renameat_with(CWD, &new, CWD, dir, RenameFlags::EXCHANGE) {
         Ok(()) => sync_parent(dir),
-        // Not every file system can swap two names.
+        // Not every file system supports an atomic exchange.
         Err(_) => rename(dir, &dir.with_extension(OLD)).and_then(|()| rename(&new, dir)),
     }
 }
 
-/// Deletes what [`replace_dir`] has left. Takes the old directory back if the new one is not in place.
+/// Removes the leftovers of [`replace_dir`], restoring the old directory if the new one is not in
+/// place.
 pub(crate) fn settle_dir(dir: &Path) -> io::Result<()> {
     let (old, part) = (dir.with_extension(OLD), part_of(dir));
     if !dir.exists() && old.exists() {
@@ -83,7 +81,7 @@ pub(crate) fn keep_spare(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Overwrites the file in place, so that it needs no new room.
+/// Overwrites the file in place, so that no new space is allocated.
 fn write_over(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = private().create(true).truncate(false).open(path)?;
     file.write_all(bytes)?;
@@ -91,22 +89,21 @@ fn write_over(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Writes and syncs a file that no reader trusts yet. The caller renames it afterwards.
+/// Writes and syncs a file. This is not atomic, so callers usually rename the file afterward.
 pub(crate) fn write_synced(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = private().create(true).truncate(true).open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }
 
-/// The options for every file of the store: only its owner may read and write it.
+/// Returns open options that make a new file accessible only to its owner.
 pub(crate) fn private() -> OpenOptions {
     let mut options = File::options();
     options.read(true).write(true).mode(0o600);
     options
 }
 
-/// Takes the permissions of all other users away from `path` and everything below it. It is no
-/// error if a file is missing or disappears meanwhile.
+/// Recursively removes group and other permissions from `path`. Missing files are ignored.
 pub(crate) fn make_private(path: &Path) -> io::Result<()> {
     match close(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -131,7 +128,7 @@ fn close(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes a file, or a directory with its content. Succeeds if there is nothing at `path`.
+/// Deletes a file or directory tree, if it exists.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     let removed = if path.is_dir() {
         fs::remove_dir_all(path)
@@ -150,7 +147,7 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     sync_parent(to)
 }
 
-/// The temporary path at which the new bytes for `path` are written first.
+/// Returns the path at which a replacement for `path` is staged.
 pub(crate) fn part_of(path: &Path) -> PathBuf {
     let mut name = path.file_name().map(OsString::from).unwrap_or_default();
     name.push(".");
@@ -158,12 +155,11 @@ pub(crate) fn part_of(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Makes the names inside a directory durable.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Makes the name of `path` durable.
+/// Makes the directory entry for `path` durable.
 pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => sync_dir(parent),

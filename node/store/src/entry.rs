@@ -1,17 +1,17 @@
 //! A log entry and its position. This module does not interpret the payload.
 //!
-//! The log's database keeps an entry inside a run (log/layout.rs) as
-//! `[crc32c u32][term u64][tag u8][payload]`, all big-endian. The CRC also covers the index.
+//! Entries are stored in runs (see log/layout.rs), each as
+//! `[crc32c u32][term u64][tag u8][payload]`, big-endian. The CRC also covers the index.
 
 use super::fields::{FieldReader, SEAL_BYTES, seal_to, unseal};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The largest payload of one entry: 16 MiB.
+/// The maximum payload size of an entry.
 pub(crate) const ENTRY_BYTES_MAX: usize = 16 << 20;
 
-/// The position of an entry in the log. The leader is not part of it, because a term has only one
+/// The position of an entry in the log. It omits the leader's ID, because each term has only one
 /// leader.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize,
@@ -19,12 +19,11 @@ pub(crate) const ENTRY_BYTES_MAX: usize = 16 << 20;
 pub struct LogPos {
     /// The term of the leader that proposed the entry.
     pub term: u64,
-    /// The index of the entry. Indexes have no gaps.
     pub index: u64,
 }
 
 impl LogPos {
-    /// The length of the encoded position, in bytes.
+    /// The encoded length in bytes.
     pub(crate) const LEN: usize = 16;
 
     pub(crate) fn to_bytes(self) -> [u8; Self::LEN] {
@@ -55,12 +54,11 @@ impl fmt::Display for LogPos {
     }
 }
 
-/// The vote that this node has given, or the leader that it follows.
+/// The vote that this node cast, or the leader that it follows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Vote {
-    /// The term of the election.
     pub term: u64,
-    /// The candidate.
+    /// The candidate's node ID.
     pub node: u64,
     /// Whether a majority has elected the candidate.
     pub committed: bool,
@@ -89,25 +87,23 @@ impl Vote {
         fields.end().map(|()| vote)
     }
 
-    /// Whether this vote can have been given after `other`.
+    /// Returns whether this vote is at least as recent as `other`.
     pub(crate) fn is_not_before(&self, other: &Self) -> bool {
         (self.term, self.committed) >= (other.term, other.committed)
     }
 }
 
-/// What an entry carries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Payload {
-    /// No content: the first entry of a new leader.
+    /// The empty entry that a new leader appends first.
     Blank,
-    /// A command for the state.
+    /// An encoded state machine command.
     Command(Bytes),
-    /// A membership of the cluster.
+    /// An encoded cluster membership.
     Membership(Bytes),
 }
 
 impl Payload {
-    /// How many bytes it carries.
     #[must_use]
     #[expect(clippy::len_without_is_empty, reason = "only its size matters")]
     pub fn len(&self) -> usize {
@@ -132,27 +128,23 @@ impl Payload {
     }
 }
 
-/// One entry of the replicated log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
-    /// The position of the entry.
     pub at: LogPos,
-    /// The content of the entry.
     pub payload: Payload,
 }
 
 impl LogEntry {
-    /// The approximate size of the entry in memory, in bytes.
+    /// Returns the entry's approximate memory usage in bytes.
     pub(crate) fn weight(&self) -> usize {
         self.payload.len() + 64
     }
 
-    /// The length of the stored record, in bytes.
     pub(crate) fn encoded_len(&self) -> usize {
         SEAL_BYTES + 9 + self.payload.len()
     }
 
-    /// Appends the record of this entry, as it is stored, to `bytes`.
+    /// Appends the entry's on-disk encoding to `bytes`.
     pub(crate) fn encode_to(&self, bytes: &mut Vec<u8>) {
         let (tag, payload) = self.payload.tagged();
         seal_to(
@@ -162,7 +154,8 @@ impl LogEntry {
         );
     }
 
-    /// Decodes the entry at `index`. Returns `None` if the record is not what was stored there.
+    /// Decodes the entry at `index`, or returns `None` if the record is corrupt or has a different
+    /// index.
     pub fn decode(index: u64, record: &[u8]) -> Option<Self> {
         let mut fields = FieldReader(unseal(&index.to_be_bytes(), record)?);
         let at = LogPos {

@@ -1,8 +1,7 @@
-//! The encoding that all records of the store share: big-endian numbers in sequence, and a CRC32C
-//! in front of the bytes that it protects. Long records are stored in short pieces.
+//! Encoding helpers for stored records: big-endian fields, a leading CRC32C, and chunking of large
+//! records.
 
-/// Takes fixed-size fields from the front of a record. Each method returns `None` if the record is
-/// too short.
+/// Reads fields from the front of a record. Each method returns `None` if the record is too short.
 pub(crate) struct FieldReader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> FieldReader<'a> {
@@ -32,7 +31,7 @@ impl<'a> FieldReader<'a> {
         self.array().map(u64::from_be_bytes)
     }
 
-    /// A flag byte must be 0 or 1.
+    /// Reads a boolean, which must be encoded as 0 or 1.
     pub(crate) fn flag(&mut self) -> Option<bool> {
         match self.u8()? {
             0 => Some(false),
@@ -41,24 +40,23 @@ impl<'a> FieldReader<'a> {
         }
     }
 
-    /// `Some(())` if no bytes are left.
+    /// Returns `None` if unread bytes remain.
     pub(crate) fn end(&self) -> Option<()> {
         self.0.is_empty().then_some(())
     }
 }
 
-/// Encodes `[crc32c of key and body][body]`. The CRC covers the key, so a record under a wrong key
-/// is detected like a flipped bit.
+/// Encodes `[crc32c of key and body][body]`. Including the key detects records that are stored
+/// under the wrong key.
 pub(crate) fn seal(key: &[u8], body: &[u8]) -> Vec<u8> {
     let mut sealed = Vec::with_capacity(SEAL_BYTES + body.len());
     seal_to(&mut sealed, key, &[body]);
     sealed
 }
 
-/// How many bytes a sealed record is longer than its body.
 pub(crate) const SEAL_BYTES: usize = 4;
 
-/// Appends a sealed record. The body comes in pieces.
+/// Like [`add_checksum`], but appends to `record` and takes the body as a list of slices.
 pub(crate) fn seal_to(sealed: &mut Vec<u8>, key: &[u8], body: &[&[u8]]) {
     let crc = body.iter().fold(crc32c::crc32c(key), |crc, piece| {
         crc32c::crc32c_append(crc, piece)
@@ -68,7 +66,7 @@ pub(crate) fn seal_to(sealed: &mut Vec<u8>, key: &[u8], body: &[&[u8]]) {
         .for_each(|piece| sealed.extend_from_slice(piece));
 }
 
-/// The body of a sealed record; `None` if the record is not what was sealed under this key.
+/// Returns the record's body, or `None` if its checksum doesn't match.
 pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Option<&'a [u8]> {
     let mut fields = FieldReader(sealed);
     let crc = fields.u32()?;
@@ -84,28 +82,25 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-// sled moves a page of more than 128 KiB into a separate file, and never syncs that file (0.34.7,
-// `pagecache/blob_io.rs`). A leaf page holds up to 17 records. So no value here is longer than
-// `PART_BYTES`. The rest of a longer record is stored under continuation keys, and the CRC of the
-// record shows whether all pieces came back.
+// sled moves any page larger than 128 KiB into a blob file that it never syncs (0.34.7,
+// `pagecache/blob_io.rs`). To avoid that, large records are split into chunks under continuation
+// keys. The record's CRC detects missing chunks.
 
-/// The longest value that is given to sled. 17 such values with their keys stay well below 128 KiB,
-/// so their page stays in the file that is synced.
+/// The maximum size of a sled value. A leaf page holds up to 17 values, so this keeps pages well
+/// below 128 KiB.
 pub(crate) const PART_BYTES: usize = 6 * 1024;
 
-/// The pieces of a record: the head first, then the continuations, numbered from 1.
+/// Splits a record into its first chunk and its continuation chunks, which are numbered from 1.
 pub(crate) fn split(record: &[u8]) -> (&[u8], impl Iterator<Item = (u32, &[u8])>) {
     let (head, rest) = record.split_at(record.len().min(PART_BYTES));
     (head, (1..).zip(rest.chunks(PART_BYTES)))
 }
 
-/// How many continuations a record of this length has.
 pub(crate) fn continuations(len: usize) -> u32 {
     let parts = len.div_ceil(PART_BYTES).saturating_sub(1);
     u32::try_from(parts).unwrap_or(u32::MAX)
 }
 
-/// The key of a continuation.
 pub(crate) fn continuation_key(mut key: Vec<u8>, part: u32) -> Vec<u8> {
     key.extend_from_slice(&part.to_be_bytes());
     key

@@ -6,24 +6,23 @@
 
 use std::collections::VecDeque;
 
-/// The seconds that one sample stands for.
 const SAMPLE_SECONDS: u64 = 5;
-/// The samples in a quarter of each window. The windows have 1, 8, 64 and 512 minutes.
+/// The number of samples per quarter, for windows of 1, 8, 64, and 512 minutes.
 const QUARTER_SAMPLES: [usize; 4] = [3, 24, 192, 1_536];
-/// A window predicts this many times its own length, so that a short burst raises no alarm.
+/// The forecast looks at most this many window lengths ahead, so that a short burst doesn't raise
+/// an alarm.
 const HORIZON_WINDOWS: u64 = 30;
 
-/// The free space of the last hours.
+/// Free-space samples from the last few hours.
 #[derive(Default)]
 pub(crate) struct DiskForecast {
-    /// The least free bytes in each sample, the newest first.
+    /// The minimum free bytes during each sample period, newest first.
     lows: VecDeque<u64>,
-    /// How much of the newest sample is still to come, milliseconds.
     open_ms: u64,
 }
 
 impl DiskForecast {
-    /// Adds the free bytes of the next `ms` milliseconds.
+    /// Records a free-space measurement that covers `duration_ms`.
     pub(crate) fn note(&mut self, free: u64, ms: u64) {
         if self.open_ms == 0 {
             self.lows.push_front(free);
@@ -34,7 +33,8 @@ impl DiskForecast {
         self.open_ms = self.open_ms.saturating_sub(ms);
     }
 
-    /// The seconds until no byte is free, at least 1. `None` if that is not in sight, or has happened.
+    /// Returns an estimate of at least one second, or `None` if the disk is already full or won't
+    /// fill up soon.
     pub(crate) fn full_in_seconds(&self) -> Option<u64> {
         QUARTER_SAMPLES
             .into_iter()
@@ -66,7 +66,7 @@ impl DiskForecast {
 mod tests {
     use super::*;
 
-    /// The forecast after these minutes. `free` gives the megabytes at each second.
+    /// Returns the forecast after `minutes`, given the free megabytes at each second.
     fn after(minutes: u64, free: impl Fn(u64) -> u64) -> Option<u64> {
         let mut forecast = DiskForecast::default();
         (1..=minutes * 60).for_each(|second| forecast.note(free(second) << 20, 1_000));

@@ -1,5 +1,4 @@
-//! This disk's history: its node's starts, and what the node remembers about the other members'
-//! disks.
+//! Persists this node's startups and what it knows about the other members' disks.
 //!
 //! Members use it to detect a disk that was restored from an older copy
 //! (`model/src/domain/disk.rs`). The `history` file is JSON so that fields can be added.
@@ -14,20 +13,21 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What the file holds.
+/// The contents of the `history` file.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DiskHistory {
-    /// The starts of the node with this disk.
+    /// The node's startups from this disk.
     pub starts: Starts,
-    /// What the node remembers about the disks of the other members.
+    /// The last known state of each other member's disk.
     pub members: BTreeMap<NodeId, KnownDisk>,
-    /// Why the data contradicts that of the cluster, so that it must not be used any more.
+    /// If set, the reason why this data conflicts with the cluster's and must no longer be used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub contradiction: Option<String>,
     /// The nodes whose state differs from this node's, each with the index of the first mismatch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disputed_by: BTreeMap<NodeId, LogIndex>,
-    /// The clusters that ended at an entry which no member could apply, and which this disk continues.
+    /// Earlier clusters that this one replaced after they stopped at a log entry that no member
+    /// could apply.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<ClusterId>,
 }
@@ -38,7 +38,7 @@ struct Stored {
     history: DiskHistory,
 }
 
-/// The file in the data directory. All clones share it.
+/// A shared handle to the `history` file.
 #[derive(Clone)]
 pub struct HistoryFile(Arc<KeptHistory>);
 
@@ -50,7 +50,8 @@ struct KeptHistory {
 }
 
 impl HistoryFile {
-    /// Reads the file. A store of an earlier release has none, and its history begins now.
+    /// Reads the file, or starts an empty history if it is missing, as in stores from older
+    /// releases.
     pub fn open(directory: Directory, store: StoreUuid) -> Result<Self, OpenError> {
         let path = directory.history();
         let history = match std::fs::read(&path) {
@@ -74,17 +75,12 @@ impl HistoryFile {
         })))
     }
 
-    /// The history as it is on the disk.
     #[must_use]
     pub fn read(&self) -> DiskHistory {
         self.lock().clone()
     }
 
-    /// Changes the history, and makes the change durable. After an error, the history is as before.
-    /// Blocking.
-    ///
-    /// # Errors
-    /// The file cannot be written.
+    /// Updates and persists the history. If the write fails, the history is unchanged. Blocking.
     pub fn change(&self, change: impl FnOnce(&mut DiskHistory)) -> io::Result<()> {
         let mut kept = self.lock();
         let mut history = kept.clone();

@@ -20,7 +20,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const MAGIC: &[u8; 8] = b"CURFMARK";
 const VERSION: u16 = 1;
 
-/// What the disk has promised to keep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Promise {
     /// The last vote that this node has saved.
@@ -29,7 +28,6 @@ pub(crate) struct Promise {
     pub(crate) committed: Option<LogPos>,
 }
 
-/// The file that holds the promise.
 pub(crate) struct Marker {
     path: PathBuf,
     store: StoreUuid,
@@ -59,7 +57,7 @@ impl Marker {
                 format!("it belongs to the store {owner}, not to {store}"),
             ));
         }
-        // This can fail on a full disk. The first write of the marker then tries again.
+        // This can fail on a full disk, in which case the next write creates the spare file.
         let _ = disk::keep_spare(&path, &bytes);
         Ok(Self {
             path,
@@ -76,12 +74,12 @@ impl Marker {
         *self.lock()
     }
 
-    /// Makes a vote durable, unless it already is.
+    /// Persists the vote if it has changed.
     pub(crate) fn promise_vote(&self, vote: Vote) -> Result<(), StoreError> {
         self.update(|promise| promise.vote = Some(vote))
     }
 
-    /// Makes a committed position durable, unless a later one already is.
+    /// Persists the committed position if it is newer than the stored one.
     pub(crate) fn promise_committed(&self, committed: LogPos) -> Result<(), StoreError> {
         self.update(|promise| {
             if promise

@@ -1,8 +1,8 @@
-//! Creates a store that is initialized with the rows of a backup.
+//! Creates a store from the rows of a backup.
 //!
-//! It looks like a store that has just installed a snapshot: the tables and the newest snapshot
-//! file hold the rows, and the log begins after them. The header of the directory is written last.
-//! So an interrupted restore leaves no store.
+//! The result looks like a store that has just installed a snapshot: the tables and the snapshot
+//! file contain the rows, and the log starts after them. The directory header is written last, so
+//! an interrupted restore leaves no store.
 
 use super::DataSettings;
 use super::database::Database;
@@ -21,22 +21,22 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_consensus::store::new";
 
-/// A store that is being created. Unless [`finish`](Self::finish) is called, it is removed when
-/// this value is dropped.
+/// Builds a new store, which is removed on drop unless [`finish`](Self::finish) succeeds.
 pub struct NewStore {
     directory: Directory,
     settings: DataSettings,
     store: StoreUuid,
-    /// Whether the directory was made for this store.
+    /// Whether the builder created the data directory.
     is_own: bool,
     is_complete: bool,
 }
 
 impl NewStore {
-    /// Begins a store with the id `fresh`. Blocking.
+    /// Starts building a store with the ID `new_id`. Blocking.
     ///
     /// # Errors
-    /// As [`Store::open`](super::Store::open), and if there is a store already.
+    /// Fails if a store already exists, or for the same reasons as
+    /// [`Store::open`](super::Store::open).
     pub fn begin(settings: &DataSettings, fresh: StoreUuid) -> Result<Self, OpenError> {
         let is_own = !settings.data_dir.exists();
         let directory = Directory::vacant(&settings.data_dir)?;
@@ -51,8 +51,8 @@ impl NewStore {
         Ok(new)
     }
 
-    /// The data directory. Files that are put there now are removed with an unfinished store, if
-    /// the directory was made for it.
+    /// Returns the data directory. If the builder created it, dropping an unfinished builder also
+    /// removes any files that the caller added.
     #[must_use]
     pub fn path(&self) -> &Path {
         self.directory.path()
@@ -61,18 +61,18 @@ impl NewStore {
     /// Records [the clusters that the new one replaces](super::DiskHistory::replaces). Blocking.
     ///
     /// # Errors
-    /// When the disk is full or fails.
+    /// Fails on an I/O error.
     pub fn replace(&self, clusters: &[ClusterId]) -> Result<(), OpenError> {
         HistoryFile::open(self.directory.clone(), self.store)?
             .change(|history| history.replaces = clusters.to_vec())
             .map_err(|error| OpenError::failed("write the history to", self.path(), error))
     }
 
-    /// Writes the rows, which must come in key order, and completes the store. `meta` names the
-    /// last log entry that they contain. The log begins after that entry. Blocking.
+    /// Writes the rows, which must be sorted by key, and completes the store. The log starts after
+    /// `meta.last`. Blocking.
     ///
     /// # Errors
-    /// When the disk is full or fails.
+    /// Fails on an I/O error.
     pub fn finish(
         mut self,
         cluster: ClusterId,
@@ -160,7 +160,7 @@ mod tests {
             .unwrap()
             .finish(CLUSTER, meta(), rows().into_iter())
             .unwrap();
-        // The second start must find what the first one has left.
+        // Open twice to check that the first open leaves a valid store.
         for _ in 0..2 {
             let opened = home.open().unwrap();
             assert_eq!(
@@ -197,7 +197,7 @@ mod tests {
         let data_dir = home.settings().data_dir;
         drop(NewStore::begin(&home.settings(), STORE).unwrap());
         assert!(!data_dir.exists());
-        // A row that is too long fails like a full disk: after everything before it was written.
+        // An oversized row fails partway through the write, as a full disk would.
         let too_long = std::iter::once((vec![0; 300], Vec::new()));
         fs::create_dir(&data_dir).unwrap();
         fs::write(data_dir.join("cluster.secret"), "secret").unwrap();

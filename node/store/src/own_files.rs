@@ -1,4 +1,4 @@
-//! The file names that a store uses in its data directory, and the lock on them.
+//! The names of the store's files, and the data directory lock.
 
 use super::disk;
 use super::error::OpenError;
@@ -7,7 +7,7 @@ use rustix::io::Errno;
 use std::fs::File;
 use std::path::Path;
 
-/// Everything that an interrupted creation of a store can leave behind.
+/// All files that an incomplete store may contain.
 pub(crate) const OWN: [&str; 14] = [
     "LOCK",
     "FORMAT.part",
@@ -25,15 +25,14 @@ pub(crate) const OWN: [&str; 14] = [
     "history.part",
 ];
 
-/// What a complete store has in addition.
+/// Files that exist only in a complete store.
 pub(crate) const OWN_WHEN_MADE: [&str; 1] = ["FORMAT"];
 
-/// The names of everything that a store makes in its directory, the header first.
+/// Returns the names of all store files, starting with the header.
 pub(crate) fn own_names() -> impl Iterator<Item = &'static str> {
     OWN_WHEN_MADE.into_iter().chain(OWN)
 }
 
-/// The lock of a data directory.
 pub(crate) struct DirectoryLock(File);
 
 impl DirectoryLock {
@@ -43,13 +42,13 @@ impl DirectoryLock {
 }
 
 impl Drop for DirectoryLock {
-    /// Closing is not enough: a child process has a copy of the file until it starts its program.
+    /// Unlocks explicitly, because a forked child shares the file descriptor until it calls `exec`.
     fn drop(&mut self) {
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }
 
-/// Whether a process uses this data directory.
+/// Returns whether the data directory is locked.
 #[must_use]
 pub fn is_in_use(data_dir: &Path) -> bool {
     let held = |file| matches!(DirectoryLock::take(file), Err(Errno::WOULDBLOCK));

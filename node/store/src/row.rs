@@ -1,7 +1,7 @@
-//! A row of the tables, as bytes. Only the state interprets it.
+//! The encoding of table rows and their metadata. Keys and values are opaque to the store.
 //!
-//! The tables' database keeps a row under `r` + key as `[crc32c u32][value]`; the CRC also covers
-//! the key. The rest of a long row is under `x` + key + part u32 (fields.rs).
+//! A row is stored under `r` + key as `[crc32c u32][value]`, and the CRC also covers the key. A
+//! large row continues under `x` + key + chunk u32 (see codec.rs).
 
 use super::entry::LogPos;
 use super::error::StoreError;
@@ -9,14 +9,10 @@ use super::fields::{FieldReader, seal, unseal};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The longest key of a row, in bytes.
 pub(crate) const ROW_KEY_BYTES_MAX: usize = 256;
-/// The longest value of a row: 16 MiB.
 pub(crate) const ROW_BYTES_MAX: usize = 16 << 20;
-/// The longest membership: 32 KiB.
 pub const MEMBERSHIP_BYTES_MAX: usize = 32 << 10;
 
-/// Refuses a key or a value that is too long for the tables and the snapshots.
 pub(crate) fn check_sizes(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     if key.len() > ROW_KEY_BYTES_MAX {
         return Err(StoreError::Refused(
@@ -29,26 +25,25 @@ pub(crate) fn check_sizes(key: &[u8], value: &[u8]) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The size of a row with its lengths and its checksum, as in a snapshot.
+/// Returns a row's size in a snapshot, including its length fields and checksum.
 pub(crate) fn stored_bytes(key: &[u8], value_len: usize) -> u64 {
     (10 + key.len() + value_len) as u64
 }
 
-/// The metadata of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     /// The last entry that the snapshot contains.
     pub last: Option<LogPos>,
     /// The last membership that the snapshot contains.
     pub membership: Bytes,
-    /// The log position of that membership.
     pub membership_at: Option<LogPos>,
-    /// How many rows the snapshot has. The store sets this when it writes the snapshot.
+    /// Set by the store when it writes the snapshot.
     pub rows: u64,
 }
 
 impl SnapshotMeta {
-    /// `[last][membership at][rows u64][membership]`; a position is a flag byte and 16 bytes.
+    /// Encodes `[last][membership position][row count u64][membership]`. Each position is a flag
+    /// byte followed by 16 bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(42 + self.membership.len());
         put_pos(&mut bytes, self.last);
@@ -73,13 +68,12 @@ impl SnapshotMeta {
         })
     }
 
-    /// The index of the last entry; 0 for a snapshot without entries.
+    /// Returns the index of the last entry, or 0 if there is none.
     pub fn index(&self) -> u64 {
         self.last.map_or(0, |last| last.index)
     }
 }
 
-/// The metadata of the tables.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TablesMeta {
     /// The last entry whose rows are in the tables.
@@ -114,7 +108,7 @@ pub(crate) fn put_pos(bytes: &mut Vec<u8>, pos: Option<LogPos>) {
     bytes.extend_from_slice(&pos.unwrap_or_default().to_bytes());
 }
 
-/// An absent position has only one valid encoding: zeros.
+/// Reads an optional position. An absent position must be encoded as zeros.
 #[allow(clippy::option_option)]
 pub(crate) fn take_pos(fields: &mut FieldReader<'_>) -> Option<Option<LogPos>> {
     match (fields.flag()?, LogPos::take(fields)?) {

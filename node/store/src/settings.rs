@@ -1,29 +1,28 @@
-//! The settings of the store.
+//! Store settings.
 
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// The data directory of the store, and its limits.
+/// The store's location and limits.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DataSettings {
-    /// The data directory. The caller sets it; it is not among the serialised settings.
+    /// Set by the caller instead of being deserialized.
     #[serde(skip)]
     pub data_dir: PathBuf,
-    /// The page cache of the log's database, in bytes.
+    /// The size of the log database's page cache.
     pub log_cache_bytes: u64,
-    /// The page cache of the tables' database, in bytes.
+    /// The size of the table database's page cache.
     pub tables_cache_bytes: u64,
-    /// The size of the ballast file, which is deleted when the disk is full; 0 for none.
+    /// The size of the ballast file, which is deleted when the disk is full. 0 disables it.
     pub ballast_bytes: u64,
-    /// Below this many free bytes, `Health::writable` is false.
+    /// Below this many free bytes, `Health::is_writable` returns false.
     pub free_space_floor_bytes: u64,
-    /// How many of the newest log entries stay in memory for readers. Entries that are not yet
-    /// durable always stay.
+    /// The number of recent log entries to cache in memory. Unsynced entries are always cached.
     pub log_tail_entries: usize,
-    /// How many changed rows may wait for the sync of their log entries. Then `Tables::write` waits.
+    /// `Tables::write` blocks once this many changed rows are waiting for a log sync.
     pub queued_rows_max: usize,
-    /// How many snapshots are kept; at least 1.
+    /// The number of snapshots to retain, at least 1.
     pub snapshots_kept: usize,
 }
 

@@ -1,5 +1,4 @@
-//! Helpers for tests of the store and of the modules that use it: a store in a temporary directory,
-//! and a sync that a test can stall or fail.
+//! Test helpers: a store in a temporary directory, and a syncer that can stall or fail.
 
 use bytes::Bytes;
 use curfew_model::domain::StoreUuid;
@@ -9,7 +8,6 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 
-/// The id of every store that these helpers create.
 pub(crate) const STORE: StoreUuid = StoreUuid([0xcf; 16]);
 
 /// A data directory that is deleted when this value is dropped.
@@ -20,7 +18,7 @@ impl Home {
         Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
-    /// With an empty store of format 3, whose log has its entries in the database.
+    /// Creates an empty format 3 store, which keeps its log entries in the database.
     pub(crate) fn of_format_3() -> Self {
         let home = Self::new();
         drop(home.open().unwrap());
@@ -31,7 +29,7 @@ impl Home {
         home
     }
 
-    /// One store of each format.
+    /// Returns one directory for each store format.
     pub(crate) fn of_each_format() -> [Self; 2] {
         [Self::of_format_3(), Self::new()]
     }
@@ -50,7 +48,7 @@ impl Home {
     }
 }
 
-/// A sync that waits while the gate is shut, and fails while the gate is broken.
+/// A syncer that tests can block or force to fail.
 #[derive(Default)]
 pub(crate) struct SyncGate {
     state: Mutex<GateState>,
@@ -63,7 +61,7 @@ struct GateState {
     broken: bool,
     waiting: usize,
     passed: usize,
-    /// How many syncs may pass although the gate is shut.
+    /// The number of syncs that may proceed while the gate is closed.
     tickets: usize,
 }
 
@@ -84,7 +82,7 @@ impl SyncGate {
         self.change(|state| state.broken = false);
     }
 
-    /// Lets the sync that waits at the shut gate pass, and returns when the next sync waits there.
+    /// Releases the blocked sync and waits for the next one to block.
     pub(crate) fn on_to_the_next(&self) {
         let before = self.passed();
         self.change(|state| state.tickets += 1);
@@ -100,7 +98,6 @@ impl SyncGate {
         self.state.lock().unwrap().passed
     }
 
-    /// Returns when a sync waits at the shut gate.
     pub(crate) fn until_one_waits(&self) {
         let _waiting = self
             .moved

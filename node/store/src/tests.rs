@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use support::{ExpectedRows, append, filled, load, row};
 
-/// Changes a database of a closed store.
+/// Modifies one of a closed store's databases directly.
 fn meddle(home: &Home, database: &str, change: impl FnOnce(&mut database::Batch)) {
     let db = database::Database::open(
         &home.settings().data_dir.join(database),
@@ -184,8 +184,8 @@ fn failed_sync_fails_all_appends_and_the_store() {
                 .to_string()
                 .contains("the disk is broken")
         );
-        // The disk seems to work again, but what it lost is unknown. So the store tries nothing and
-        // acknowledges nothing.
+        // The disk works again but may have lost data, so the store must not retry or acknowledge
+        // anything.
         gate.mend();
         let passed = gate.passed();
         assert!(
@@ -223,7 +223,7 @@ fn deleted_or_emptied_log_is_refused() {
     fs::rename(&log, &elsewhere).unwrap();
     let refused = refusal(&home);
     assert!(refused.contains("under a new id"), "{refused}");
-    // An empty database in its place lacks the committed entries.
+    // An empty replacement database is missing the committed entries.
     database::Database::create(&log, 1 << 20, STORE).unwrap();
     let refused = refusal(&home);
     assert!(refused.contains("the log is empty"), "{refused}");
@@ -334,8 +334,7 @@ fn run_can_be_truncated_and_purged_partly() {
     append(&opened, entries(505..520, 10));
     block_on(opened.tables.write(at(519), None, Vec::new())).unwrap();
     block_on(opened.tables.sync()).unwrap();
-    // A purge of some entries of a run leaves the run in place. A later purge removes it as a
-    // whole.
+    // A partially purged run stays on disk until all of its entries are purged.
     block_on(opened.log.purge(at(2))).unwrap();
     append(&opened, entries(520..521, 10));
     assert_eq!(Stats::get(&opened.health.stats().purged_entries), 0);
@@ -387,8 +386,8 @@ fn read_stops_at_its_limit() {
 fn round_of_several_batches_loses_no_entry() {
     for home in Home::of_each_format() {
         let opened = home.open().unwrap();
-        // Two of these entries do not fit into one run. But an entry would fit into a run that a batch
-        // has just emptied, if the writer took that run for the current one.
+        // Each run fits only one of these entries. After flushing a batch, the writer must start a
+        // new run instead of reusing the flushed run's key.
         let many: Vec<LogEntry> = entries(0..4_200, 3_500);
         append(&opened, many.clone());
         drop(opened);
@@ -431,7 +430,7 @@ fn snapshot_replaces_tables_and_log_despite_a_crash() {
         assert!(receiving.write_at(file.len() + 1, b"x").is_err());
         let file = receiving.finish().unwrap();
         block_on(opened.tables.replace(file)).unwrap();
-        // The process ends before the log is purged.
+        // Simulate a crash before the log is purged.
         drop(opened);
         let opened = home.open().unwrap();
         assert_eq!(
@@ -454,7 +453,7 @@ fn snapshot_replaces_tables_and_log_despite_a_crash() {
         append(&opened, entries(101..103, 10));
         drop(opened);
 
-        // The process ends while it loads the snapshot.
+        // Simulate a crash while loading the snapshot.
         let dir = home.settings().data_dir;
         meddle(&home, "tables", |batch| {
             batch.seal(

@@ -1,7 +1,7 @@
-//! Messages that appear at any log level: the reason the process is exiting, thread panics, and
+//! Formats the messages that bypass the log filter: fatal errors, panics, and warnings about
 //! dropped log lines.
 //!
-//! They have the same format as the other log lines of the process.
+//! They use the same format as regular log lines.
 
 use super::LogFormat;
 use curfew_model::domain::Timestamp;
@@ -10,7 +10,6 @@ use serde_json::{Map, Value, json};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::PanicHookInfo;
 
-/// The line with the reason why the process ends.
 pub(crate) fn fatal(format: LogFormat, why: &str) -> String {
     match format {
         LogFormat::Human => format!("curfew: {why}\n"),
@@ -18,7 +17,7 @@ pub(crate) fn fatal(format: LogFormat, why: &str) -> String {
     }
 }
 
-/// The line that reports how many log lines are missing at this place.
+/// Formats the warning that takes the place of dropped log lines.
 pub(crate) fn dropped(format: LogFormat, lines: u64) -> String {
     let message = "log lines were dropped because standard error was not read in time or could not be written to";
     match format {
@@ -27,7 +26,6 @@ pub(crate) fn dropped(format: LogFormat, lines: u64) -> String {
     }
 }
 
-/// The line about a panic, with the details from the standard library.
 pub(crate) fn panicked(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
     let thread = std::thread::current()
         .name()
@@ -68,7 +66,7 @@ pub(crate) fn panicked(format: LogFormat, panic: &PanicHookInfo<'_>) -> String {
 
 const TARGET: &str = "curfew_base::telemetry";
 
-/// Formats a JSON line with the members that every log line has.
+/// Formats a JSON log line with the standard fields plus `fields`.
 fn event(
     level: &str,
     message: &str,

@@ -1,8 +1,7 @@
-//! Log lines on standard error, and metrics for Prometheus.
+//! Logging to standard error, and Prometheus metrics.
 //!
-//! Every module can write log lines, and metrics with the names in [`names`]. This module decides
-//! where they go. It does not know HTTP: the handler of `/metrics` gets the text from
-//! [`Telemetry::render`].
+//! Other crates emit log events and the metrics listed in [`names`], and this crate collects them.
+//! It has no HTTP server: the `/metrics` handler calls [`Telemetry::render`].
 
 #![forbid(unsafe_code)]
 
@@ -21,39 +20,33 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-/// Interval at which histogram samples are added to their buckets if there is no scrape. Samples
-/// need memory until then.
+/// How often buffered histogram samples are drained into their buckets between scrapes.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// Buckets for histograms of durations, seconds.
 const SECONDS_BUCKETS: &[f64] = &[
     0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0,
     10.0,
 ];
-/// Buckets for histograms of counts.
 const COUNT_BUCKETS: &[f64] = &[
     1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0, 4096.0,
 ];
 
-/// The recorder of this process; the crate `metrics` allows only one.
+/// The global recorder. The `metrics` crate allows only one per process.
 static RECORDER: OnceLock<Result<PrometheusHandle, TelemetryError>> = OnceLock::new();
 
-/// Why telemetry cannot start.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// There is another recorder, or the buckets are invalid.
+    /// A recorder is already installed, or the histogram buckets are invalid.
     #[error("the metrics recorder cannot be installed: {0}")]
     Recorder(String),
-    /// The operating system refuses a thread.
     #[error("the thread for logs and metrics cannot be started: {0}")]
     Thread(String),
-    /// The log level in the settings is malformed.
     #[error("log.level: {0}")]
     Level(String),
 }
 
 type Refresh = Box<dyn Fn() + Send + Sync>;
 
-/// The metrics of this process. Clones share them.
+/// A shared handle to this process's metrics.
 #[derive(Clone)]
 pub struct Telemetry {
     handle: PrometheusHandle,
@@ -61,20 +54,17 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// Sends log lines to standard error according to the settings, and starts to record metrics.
-    /// Later calls in the same process keep the first setup.
+    /// Sets up logging to standard error and starts recording metrics. Only the first call in a
+    /// process changes the configuration.
     ///
     /// # Errors
-    /// The log level is malformed, or other code has already installed a metrics recorder.
+    /// Fails if the log level is invalid or another metrics recorder is already installed.
     pub fn install(settings: &LogSettings) -> Result<Self, TelemetryError> {
         process::install(settings)?;
         Self::metrics_only()
     }
 
-    /// Starts to record metrics, without changing the log.
-    ///
-    /// # Errors
-    /// Other code has already installed a metrics recorder.
+    /// Starts recording metrics without setting up logging.
     pub fn metrics_only() -> Result<Self, TelemetryError> {
         let handle = RECORDER.get_or_init(install_recorder).clone()?;
         Ok(Self {
@@ -83,7 +73,7 @@ impl Telemetry {
         })
     }
 
-    /// Calls `refresh` before each scrape, to set gauges and counters whose values are kept
+    /// Registers a hook that runs before each scrape, to update metrics whose values are tracked
     /// elsewhere.
     pub fn on_scrape(&self, refresh: impl Fn() + Send + Sync + 'static) {
         self.refreshes
@@ -92,7 +82,7 @@ impl Telemetry {
             .push(Box::new(refresh));
     }
 
-    /// All metrics in the text format of Prometheus, version 0.0.4.
+    /// Renders all metrics in the Prometheus text format, version 0.0.4.
     #[must_use]
     pub fn render(&self) -> String {
         for refresh in self.refreshes.lock().expect("no refresh panics").iter() {
@@ -112,7 +102,7 @@ impl fmt::Debug for Telemetry {
     }
 }
 
-/// The resident memory of this process; `None` except on Linux.
+/// Returns this process's resident memory, or `None` on platforms other than Linux.
 #[must_use]
 pub fn resident_memory_bytes() -> Option<f64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
@@ -151,8 +141,8 @@ fn install_recorder() -> Result<PrometheusHandle, TelemetryError> {
     Ok(handle)
 }
 
-/// Starts the thread that empties the histogram samples. Without it, they would need more and more
-/// memory if there are no scrapes.
+/// Spawns a thread that drains histogram samples, which would otherwise accumulate if the metrics
+/// are never scraped.
 fn start_upkeep(handle: PrometheusHandle) -> Result<(), TelemetryError> {
     let fold = move || {
         loop {

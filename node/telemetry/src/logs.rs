@@ -9,11 +9,10 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, fmt, reload};
 
-/// `[log]`: the log on standard error.
+/// The `[log]` configuration section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogSettings {
-    /// The format of the lines.
     pub format: LogFormat,
     /// `off`, `error`, `warn`, `info`, `debug` or `trace`, optionally per module:
     /// `info,curfew_consensus::raft=debug`.
@@ -29,11 +28,10 @@ impl Default for LogSettings {
     }
 }
 
-/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// One readable line per event.
+    /// One human-readable line per event.
     Human,
     /// One JSON object per line.
     Json,
@@ -44,19 +42,20 @@ pub enum LogFormat {
 /// settings overrides this.
 const QUIET: &str = "openraft=error,sled=warn,actix_server=warn,actix_http=off,mio=warn,h2=warn,rustls_platform_verifier=off";
 
-/// The target of the spans that follow a write, and of their lines. They are at the level `debug`.
+/// The log target for the `debug`-level spans and events that trace a write.
 pub const WRITES: &str = "curfew_writes";
 
 const RAFT_LIBRARY: &str = "openraft";
-/// The filter of the log, if [`silence`] may change it.
+/// The handle that [`silence`] uses to change the log filter. It is unset if the settings specify a
+/// level for openraft.
 static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
 
-/// Checks a log level: one word, or several levels for modules, separated by commas.
+/// Validates a log filter: a comma-separated list of `level` or `module=level` directives.
 ///
 /// # Errors
-/// The part that is not valid, with the allowed values.
+/// The error identifies the invalid directive and lists the allowed levels.
 pub fn check_level(level: &str) -> Result<(), String> {
     let is_target = |target: &str| {
         !target.is_empty()
@@ -78,7 +77,7 @@ pub fn check_level(level: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Writes the log events of this process to `stderr`, unless it already has a subscriber.
+/// Installs a subscriber that writes log events to `stderr`, unless the process already has one.
 pub(crate) fn subscribe(
     settings: &LogSettings,
     stderr: &'static Output,
@@ -89,8 +88,7 @@ pub(crate) fn subscribe(
         let _first = FILTER.set(handle);
     }
     let lines = fmt::layer().with_writer(move || stderr);
-    // An error only means that there is a subscriber, from a test or from the first node in this
-    // process.
+    // This fails only if a test or another node in this process has already installed a subscriber.
     let _already_set = match settings.format {
         LogFormat::Human => {
             let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
@@ -99,7 +97,8 @@ pub(crate) fn subscribe(
                 .try_init()
         }
         LogFormat::Json => {
-            // Spans are nested only at these levels. At the others, the list would repeat `span`.
+            // Spans are nested only at these levels. At other levels, the span list would duplicate
+            // the `span` field.
             let has_nested_spans = ["debug", "trace"]
                 .iter()
                 .any(|word| settings.level.contains(word));
@@ -116,22 +115,22 @@ pub(crate) fn subscribe(
     Ok(())
 }
 
-/// Writes no more log lines of openraft, unless the settings have a level for it. Call this before
-/// openraft stops: it reports every later call as an error. If the store fails meanwhile, the store
-/// itself logs it.
+/// Disables openraft's logging, unless a level is configured for it. Call this before shutting down
+/// openraft, which logs every later call as an error. Storage failures are still logged by the
+/// store.
 pub fn silence_raft() {
     silence(RAFT_LIBRARY);
 }
 
-/// The same for the threads of actix-server that accept connections. Call this before a listener
-/// stops: they report a connection that arrives at that moment as the error "No workers".
+/// Disables logging from actix-server's accept loop. Call this before stopping a listener, because
+/// a connection that arrives during shutdown is logged as a "No workers" error.
 pub fn silence_accepting() {
     silence("actix_server::accept");
 }
 
 fn silence(target: &str) {
     if let Some(filter) = FILTER.get() {
-        // An error only means that the process has another subscriber, for example in a test.
+        // This fails only if a different subscriber is installed, for example in a test.
         let _ = filter.modify(|filter| *filter = without_target(std::mem::take(filter), target));
     }
 }
@@ -164,7 +163,7 @@ fn in_all_crates(level: &str) -> String {
             "curfew_api",
         ];
         levels.extend(others.map(|krate| format!("{krate}{module}")));
-        // The modules of the API are at the root of their crate.
+        // `curfew_node::api::x` corresponds to `curfew_api::x`.
         levels.extend(
             module
                 .strip_prefix("::api")

@@ -1,33 +1,24 @@
-//! The names of all metrics, with their units and meanings. Operators build dashboards on them.
+//! The names, units, and descriptions of all metrics.
 //!
-//! A name never changes its meaning. Values that are counted elsewhere, for example in the store,
-//! are copied at each scrape.
+//! Dashboards depend on these names, so a name must never change its meaning. Values tracked
+//! elsewhere, such as in the store, are copied on each scrape.
 
 use metrics::Unit;
 
-/// The type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MetricKind {
-    /// Only increases; starts at zero with the process.
+    /// Starts at zero when the process starts, and only increases.
     Counter,
-    /// Can increase and decrease.
     Gauge,
-    /// Counts samples by size.
     Histogram,
 }
 
-/// A metric and its description.
 #[derive(Clone, Copy, Debug)]
 pub struct Metric {
-    /// The name in Prometheus.
     pub name: &'static str,
-    /// The type.
     pub kind: MetricKind,
-    /// The unit.
     pub(crate) unit: Unit,
-    /// The labels of each series.
     pub labels: &'static [&'static str],
-    /// The help text.
     pub(crate) help: &'static str,
 }
 
@@ -288,7 +279,8 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    /// The conventions of Prometheus: one prefix, base units, `_total` for counters.
+    /// Prometheus conventions require a common prefix, base units, and a `_total` suffix on
+    /// counters.
     #[test]
     fn names_follow_the_conventions() {
         let mut seen = BTreeSet::new();

@@ -1,8 +1,8 @@
 //! Writes lines to standard output or standard error without blocking the caller.
 //!
-//! Callers append to a bounded queue, and a thread writes it to the stream. If the reader of the
-//! stream stalls, the queue fills up. Then newer lines are dropped and counted, and one line in
-//! their place reports how many.
+//! Callers append to a bounded queue, which a background thread writes to the stream. If the reader
+//! stalls and the queue fills up, new lines are dropped and replaced by a single line that reports
+//! their count.
 
 use curfew_platform::clock::wait;
 use std::io::{self, Write};
@@ -12,35 +12,35 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The size of the queue, bytes: enough for some thousand log lines.
+/// Large enough for several thousand log lines.
 const QUEUE_MAX_BYTES: usize = 1024 * 1024;
-/// The largest write that a pipe accepts as one piece. Larger writes could mix the lines of several
-/// processes.
+/// The largest atomic write to a pipe (`PIPE_BUF`). Larger writes could interleave with output from
+/// other processes.
 const PIECE_MAX_BYTES: usize = 4096;
-/// How long further lines gather after a write. Otherwise each line of a busy node would wake the
-/// thread.
+/// The pause after each write. It lets lines accumulate, so that a busy node does not wake the
+/// thread for every line.
 const GATHER: Duration = Duration::from_millis(5);
 
-/// An output stream of this process. Clones share it.
+/// A shared handle to a non-blocking output stream.
 #[derive(Clone)]
 pub(crate) struct Output(Arc<OutputState>);
 
 struct OutputState {
     queue: Mutex<LineQueue>,
-    /// Signals that the queue is not empty.
     filled: Condvar,
     /// Number of lines dropped since the start of the process.
     dropped: AtomicU64,
-    /// Whether the last line is queued. It is read and changed under the lock of the queue.
+    /// Set once the final line is queued. Only accessed while holding the queue lock.
     is_closed: AtomicBool,
 }
 
 #[derive(Default)]
 struct LineQueue {
     lines: Vec<u8>,
-    /// Number of lines that were dropped after the last of `lines`.
+    /// Number of lines dropped since the last append to `lines`.
     dropped: u64,
-    /// The writer drops each of these once it has written everything above.
+    /// Pending flush requests. The writer completes them by dropping the senders once this batch is
+    /// written.
     flushes: Vec<Sender<()>>,
 }
 
@@ -51,10 +51,8 @@ impl LineQueue {
 }
 
 impl Output {
-    /// Starts the thread that writes to `stream`. `report` formats the line about dropped lines.
-    ///
-    /// # Errors
-    /// The operating system refuses a thread.
+    /// Spawns the thread that writes to `stream`. `format_dropped` formats the warning about
+    /// dropped lines.
     pub(crate) fn start(
         name: &str,
         stream: impl Write + Send + 'static,
@@ -86,8 +84,8 @@ impl Output {
             return;
         }
         let was_empty = queue.is_empty();
-        // After a dropped line, drop all later ones until the thread takes the queue. So the report
-        // appears where the lines are missing.
+        // Once a line is dropped, keep dropping until the queue is drained, so that the warning
+        // appears exactly where the lines are missing.
         if queue.dropped > 0 || queue.lines.len() + lines.len() > QUEUE_MAX_BYTES {
             let count = count(lines);
             queue.dropped += count;
@@ -101,11 +99,11 @@ impl Output {
         }
     }
 
-    /// Queues a line even if the queue is full, and ignores all later lines.
+    /// Queues a final line, even if the queue is full, and discards all later lines.
     pub(crate) fn close_with(&self, line: &[u8]) {
         let mut queue = self.0.lock();
         if !self.0.is_closed.swap(true, Ordering::Relaxed) {
-            // A report of dropped lines would follow the line.
+            // Suppress the warning about dropped lines, which would appear after the final line.
             queue.dropped = 0;
             queue.lines.extend_from_slice(line);
         }
@@ -113,22 +111,21 @@ impl Output {
         self.0.filled.notify_one();
     }
 
-    /// Waits until everything in the queue is written, for at most `time`.
+    /// Waits until all queued lines are written or `timeout` elapses.
     pub(crate) fn flush(&self, time: Duration) {
         let (done, is_done) = channel();
         self.0.lock().flushes.push(done);
         self.0.filled.notify_one();
-        // The thread sends no message; it only drops the sender.
+        // The writer signals completion by dropping the sender.
         let _ = wait::receive(&is_done, time);
     }
 
-    /// Number of lines dropped since the start of the process.
     pub(crate) fn dropped(&self) -> u64 {
         self.0.dropped.load(Ordering::Relaxed)
     }
 }
 
-/// For the subscriber of log events, which writes each event in one call.
+/// Used by the `tracing` subscriber, which writes each event in a single call.
 impl Write for &Output {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         self.push(lines);
@@ -145,7 +142,7 @@ impl OutputState {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the content of the queue; waits while it is empty.
+    /// Blocks until the queue is non-empty, then takes its contents.
     fn take(&self) -> LineQueue {
         let queue = self
             .filled
@@ -154,14 +151,11 @@ impl OutputState {
     }
 }
 
-/// The state of the writing thread.
 struct OutputWriter<W, R> {
     shared: Arc<OutputState>,
     stream: W,
     report: R,
-    /// Number of dropped lines that were not reported yet.
     unreported: u64,
-    /// Whether the last line was written only partly.
     torn: bool,
 }
 
@@ -179,7 +173,7 @@ impl<W: Write, R: Fn(u64) -> String> OutputWriter<W, R> {
         }
     }
 
-    /// Writes `lines`, then reports the `dropped` lines that are missing after them.
+    /// Writes `lines`, then reports how many lines were dropped after them.
     fn write_batch(&mut self, mut lines: &[u8], dropped: u64) {
         while !lines.is_empty() {
             let (piece, rest) = lines.split_at(piece_len(lines));
@@ -196,7 +190,7 @@ impl<W: Write, R: Fn(u64) -> String> OutputWriter<W, R> {
         self.report_dropped();
     }
 
-    /// Reports the missing lines at this place. Returns whether everything is reported.
+    /// Writes a warning about any unreported dropped lines. Returns false if that write fails.
     fn report_dropped(&mut self) -> bool {
         if self.unreported > 0 && self.write((self.report)(self.unreported).as_bytes()) == 0 {
             self.unreported = 0;
@@ -228,8 +222,8 @@ fn count(lines: &[u8]) -> u64 {
     lines.iter().map(|byte| u64::from(*byte == b'\n')).sum()
 }
 
-/// The length of the first piece: as many complete lines as a pipe accepts at once, but at least
-/// one line.
+/// Returns the length of the next write: as many complete lines as fit in an atomic pipe write, but
+/// at least one.
 fn piece_len(lines: &[u8]) -> usize {
     let end_of_line = |byte: &u8| *byte == b'\n';
     let within = lines.iter().take(PIECE_MAX_BYTES).rposition(end_of_line);
@@ -269,7 +263,6 @@ mod tests {
     use std::fs::File;
     use std::io::{BufRead as _, BufReader, Read as _, Seek as _};
 
-    /// More time than any test needs.
     const LONG: Duration = Duration::from_secs(120);
 
     fn report(count: u64) -> String {
@@ -280,18 +273,18 @@ mod tests {
         Output::start("test-output", stream, report).unwrap()
     }
 
-    /// A line of 100 bytes with its number.
+    /// Returns a 100-byte line that contains `number`.
     fn line(number: u64) -> String {
         format!("{number:099}\n")
     }
 
     #[test]
     fn stalled_reader_blocks_no_caller() {
-        // 5 MB. The queue, the batch that is being written and the pipe keep at most 2.2 MB of it.
+        // Write 5 MB. The queue, the batch in progress, and the pipe together hold at most 2.2 MB.
         const LINES: u64 = 50_000;
         let (reader, writer) = io::pipe().unwrap();
         let output = start(Unlocked(writer));
-        // The reader does not read, so a push that waited for it would never return.
+        // Nothing reads from the pipe yet, so a blocking push would hang here.
         (0..LINES).for_each(|number| output.push(line(number).as_bytes()));
         let dropped = output.dropped();
         assert!(
@@ -299,7 +292,8 @@ mod tests {
             "the queue has no bound: {dropped} were dropped"
         );
         let mut lines = BufReader::new(reader).lines().map(Result::unwrap);
-        // If the thread takes its first batch from a full queue, there are two gaps.
+        // The output has two gaps if the queue was already full when the writer took its first
+        // batch.
         let (mut next, mut reported) = (0, 0);
         while next < LINES {
             let text = lines.next().unwrap();
@@ -386,8 +380,8 @@ mod tests {
         }
     }
 
-    /// A disk that accepts `room` bytes in successive writes, taken from the end of the list; 0
-    /// means that it is full.
+    /// A fake disk that pops a byte limit from `write_limits` for each write. A limit of 0
+    /// simulates a full disk.
     struct FullDisk {
         room: Vec<usize>,
         kept: Arc<Mutex<Vec<u8>>>,
@@ -411,8 +405,8 @@ mod tests {
     #[test]
     fn writing_goes_on_after_a_full_disk() {
         let kept = Arc::new(Mutex::default());
-        // The disk accepts "one" and half of "two", then refuses the rest and the report, then has
-        // room again.
+        // The disk accepts "one" and part of "two", rejects the rest and the warning, and then
+        // recovers.
         let output = start(FullDisk {
             room: vec![0, 0, 6],
             kept: kept.clone(),

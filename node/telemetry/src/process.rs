@@ -1,4 +1,4 @@
-//! Standard output and standard error of this process. A slow reader delays no caller.
+//! Non-blocking standard output and standard error for the process.
 
 use super::logs::{self, LogFormat, LogSettings};
 use super::output::{Output, Unlocked};
@@ -8,7 +8,7 @@ use std::io::{self, Write as _};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// Maximum time to write the last lines of a process, per stream.
+/// How long to wait for each stream to flush on exit.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
@@ -29,8 +29,8 @@ impl Streams {
     }
 }
 
-/// Starts the streams, and sends log events and panics to standard error. Later calls keep the
-/// first setup.
+/// Starts the writer threads and routes log events and panics to standard error. Only the first
+/// call changes the configuration.
 pub(crate) fn install(settings: &LogSettings) -> Result<(), TelemetryError> {
     write_panics(settings.format);
     if STREAMS.get().is_none() {
@@ -44,7 +44,7 @@ pub(crate) fn install(settings: &LogSettings) -> Result<(), TelemetryError> {
     logs::subscribe(settings, stderr)
 }
 
-/// Sets the format of panic messages, unless the process already has a log format.
+/// Installs a hook that logs panics. `format` is ignored if the process already has a log format.
 fn write_panics(format: LogFormat) {
     let format = *FORMAT.get_or_init(|| format);
     std::panic::set_hook(Box::new(move |panic| {
@@ -52,16 +52,14 @@ fn write_panics(format: LogFormat) {
     }));
 }
 
-/// Writes complete lines to standard error.
 fn write(lines: &str) {
     match STREAMS.get() {
         Some(streams) => streams.stderr.push(lines.as_bytes()),
-        // The node does not serve yet, so this blocking write delays no request.
+        // A blocking write is fine here, because the node is not serving requests yet.
         None => drop(io::stderr().write_all(lines.as_bytes())),
     }
 }
 
-/// The format of this process's log lines.
 #[must_use]
 pub fn log_format() -> LogFormat {
     FORMAT.get().copied().unwrap_or(LogFormat::Human)
@@ -74,19 +72,18 @@ pub fn print(text: &str) {
     }
 }
 
-/// Formats the reason why the process ends.
 #[must_use]
 pub fn fatal_line(format: LogFormat, why: &str) -> String {
     direct::fatal(format, why)
 }
 
-/// Writes to standard error why the process ends, at any log level.
+/// Writes a fatal error to standard error, regardless of the log level.
 pub fn fatal(why: &dyn Display) {
     write(&fatal_line(log_format(), &why.to_string()));
 }
 
-/// As [`fatal`], but no line follows it. For a failure that makes other threads fail too, whose lines
-/// would hide the cause.
+/// Like [`log_fatal`], but discards all later log lines, so that follow-on failures in other
+/// threads do not hide the root cause.
 pub fn fatal_and_last(why: &dyn Display) {
     let line = fatal_line(log_format(), &why.to_string());
     match STREAMS.get() {
@@ -95,18 +92,17 @@ pub fn fatal_and_last(why: &dyn Display) {
     }
 }
 
-/// Number of log lines dropped since the start of the process.
 pub(crate) fn dropped_log_lines() -> u64 {
     STREAMS.get().map_or(0, |streams| streams.stderr.dropped())
 }
 
-/// A process that serves holds this value. Dropping it, also after a panic, waits briefly until the
-/// last lines are written.
+/// A guard that waits briefly for queued output to be written when it is dropped, including during
+/// a panic. Server processes hold it until they exit.
 #[derive(Debug)]
 pub struct FlushOnDrop(());
 
 impl FlushOnDrop {
-    /// Sets the log format for the last messages of the process, including panics.
+    /// Creates the guard and sets the format for fatal errors and panics.
     #[must_use]
     pub fn new(format: LogFormat) -> Self {
         write_panics(format);

@@ -1,11 +1,11 @@
-//! The HTTP client of these tests, which checks every response that it receives.
+//! An HTTP client that checks every response that it receives.
 
 use crate::{documented, watch};
 use std::net::SocketAddr;
 use test_support::http::{self, Headers, HttpResponse};
 
-/// Sends a request, and repeats it while the node reports that it was not applied. Also checks that
-/// no log line contains one of its secrets, and that `/openapi.json` declares the status.
+/// Sends a request, retrying while the node reports that it was not applied. Also checks that no
+/// secret was logged and that `/openapi.json` declares the status.
 #[track_caller]
 pub(crate) fn send(
     to: SocketAddr,
@@ -17,7 +17,7 @@ pub(crate) fn send(
     http::retry_not_applied(|| send_once(to, method, target, headers, body))
 }
 
-/// Like [`send`], but returns the first response.
+/// Like [`send`], but without retries.
 pub(crate) fn send_once(
     to: SocketAddr,
     method: &str,

@@ -15,14 +15,14 @@ impl HttpNode {
         )
     }
 
-    /// Waits until the node knows every lease. A process that has just started does not.
+    /// Waits until the node can account for every lease, which it can't right after startup.
     fn settled(&self) {
         wait_until("an early confirmation", || {
             self.everywhere("nobody").expect(200, "").body["confirmed"]["early"] == true
         });
     }
 
-    /// Follows the feed as a verifier that acknowledges every event, until the process ends.
+    /// Spawns a verifier that acknowledges every event until the process exits.
     fn verifier(&self, key: &str, query: &str) {
         let node = *self;
         let (key, mut events) = (key.to_owned(), Events::open_as(key, node, query, ""));
@@ -81,7 +81,7 @@ fn confirmation_is_early_when_all_have_acknowledged() {
     );
     assert!(reply.body["elapsed_ms"].is_u64());
 
-    // Each kind of revocation can be confirmed, also when the session was revoked before.
+    // Every kind of revocation can be confirmed, even if the session is already revoked.
     let again = node
         .ask(
             "DELETE",
@@ -123,7 +123,7 @@ fn confirmation_is_early_when_all_have_acknowledged() {
         )
         .expect(200, "");
     assert_eq!(parts(&withdrawn.body["confirmed"]), all, "{withdrawn:?}");
-    // Without `confirm=everywhere`, the response waits for no verifier.
+    // Without `confirm=everywhere`, the node doesn't wait for verifiers.
     node.start("ada");
     let quorum = node
         .post(
@@ -164,7 +164,7 @@ fn confirmation_names_verifiers_that_did_not_acknowledge() {
     assert!(node.metric(r#"curfew_revocation_confirms_total{path="timer"}"#) >= 1.0);
 }
 
-/// The events of a response, each with its data.
+/// Parses a Server-Sent Events response into event names and data.
 fn events(reply: &HttpResponse) -> Vec<(&str, Value)> {
     assert_eq!(
         reply.header("content-type"),
@@ -241,7 +241,7 @@ fn watched_confirmation_tells_each_report() {
         ),
         (Some("true"), &json!(1))
     );
-    // There is nothing to watch without `confirm=everywhere`, and errors are as usual.
+    // Errors and requests without `confirm=everywhere` get a regular response.
     let quorum = node.ask_with(
         "POST",
         "/v1/sessions/revoke",

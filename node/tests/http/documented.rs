@@ -14,7 +14,6 @@ fn page() -> String {
     std::fs::read_to_string(format!("{REFERENCE}/http-api.md")).expect("the page is there")
 }
 
-/// The OpenAPI document that a node serves.
 fn document() -> Value {
     let reply = crate::client::send(node().api, "GET", "/openapi.json", &[], b"");
     reply.expect(200, "").body
@@ -104,14 +103,13 @@ fn every_code_is_documented_with_its_status() {
     }
 }
 
-/// Whether a path has this pattern.
 pub(crate) fn fits(pattern: &str, path: &str) -> bool {
     let part_fits = |(pattern, part): (&str, &str)| pattern.starts_with('{') || pattern == part;
     pattern.matches('/').count() == path.matches('/').count()
         && pattern.split('/').zip(path.split('/')).all(part_fits)
 }
 
-/// The headers of responses that a client may need.
+/// Response headers that clients may depend on.
 const TELLING: [&str; 12] = [
     "access-control-allow-origin",
     "curfew-error",
@@ -127,15 +125,15 @@ const TELLING: [&str; 12] = [
     "x-session-user",
 ];
 
-/// Fails when a route has answered with a status or a header that `/openapi.json` does not declare.
-/// `client::send` calls this for every response.
+/// Asserts that `/openapi.json` declares the response's status and headers. `client::send` calls
+/// this for every response.
 #[track_caller]
 pub(crate) fn must_be_declared(method: &str, target: &str, reply: &HttpResponse) {
     let (method, path) = (
         if method == "HEAD" { "GET" } else { method },
         target.split('?').next().unwrap_or(target),
     );
-    // Where two patterns fit, the first counts.
+    // If several patterns match, the first one wins.
     let pattern = ROUTES
         .iter()
         .find(|route| fits(route.pattern, path))
@@ -146,7 +144,7 @@ pub(crate) fn must_be_declared(method: &str, target: &str, reply: &HttpResponse)
     else {
         return;
     };
-    // With these codes, the other listener has the route.
+    // These codes can mean that the route exists only on the other listener.
     let is_answer_of_route =
         route.listeners.len() > 1 || !matches!(reply.problem(), "not_found" | "method_not_allowed");
     assert!(
@@ -188,7 +186,7 @@ fn openapi_document_is_served() {
     );
 }
 
-/// The routes that have an example. Each example may need the state that the earlier ones leave.
+/// The routes that have an example. Order matters, because later examples depend on earlier ones.
 const EXAMPLES: &[(&str, &str)] = &[
     ("POST", "/v1/sessions"),
     ("POST", "/v1/sessions/authenticate"),
@@ -225,20 +223,19 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("GET", "/admin/v1/activity"),
 ];
 
-/// The members of responses whose values later requests need, and their values in the examples.
+/// Response fields that later requests need, and their placeholder values in the examples.
 const PLACEHOLDERS: [(&str, &str); 3] = [
     ("session_id", "ses_HsTA2AI3JSeru_YkMBu4qw"),
     ("session_token", "cft_..."),
     ("session_jwt", "eyJ..."),
 ];
 
-/// The example of the response of an operation.
 fn shown_response(operation: &Value) -> Option<&Value> {
     let mut responses = operation["responses"].as_object()?.values();
     responses.find_map(|response| response["content"]["application/json"].get("example"))
 }
 
-/// The example of the request of an operation: the request line, then the body.
+/// Builds an operation's example request as a request line followed by the body.
 fn shown_request(operation: &Value, method: &str, pattern: &str) -> String {
     let mut request = format!("{method} {pattern}");
     for parameter in parameters(operation) {
@@ -276,7 +273,7 @@ fn every_example_is_in_the_list() {
 
 #[test]
 fn every_example_is_answered_as_it_shows() {
-    // Other tests revoke sessions too, and some examples show the first revocation.
+    // Use a dedicated node, because some examples assume that nothing else has been revoked.
     let ((node, stopper), document) = (start_with_default_timers("http-documented"), document());
     let mut known: BTreeMap<&str, String> = BTreeMap::new();
     for (method, pattern) in EXAMPLES {
@@ -323,7 +320,7 @@ fn ask(node: HttpNode, key: &str, request: &str) -> HttpResponse {
     node.ask_as(key, method, target, body.as_ref())
 }
 
-/// The members must have the same names and the same types. The values are examples.
+/// Compares field names and types recursively, ignoring values.
 #[track_caller]
 fn compare(request: &str, at: &str, shown: &Value, real: &Value) {
     match (shown, real) {

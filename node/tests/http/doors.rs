@@ -1,4 +1,4 @@
-//! What a node checks before a route does its work: path, method, API key, parameters and headers.
+//! Request admission: validation of the path, method, API key, parameters, and headers.
 
 use crate::client::send;
 use crate::documented::fits;
@@ -7,7 +7,7 @@ use curfew_http::{ListenerName, ROUTES, Route, RouteAccess};
 use serde_json::json;
 use test_support::http::send_raw;
 
-/// The path of the route, with an example in place of each parameter.
+/// Returns the route's path with sample values for its parameters.
 pub(crate) fn path(route: &Route) -> String {
     let path = route
         .pattern
@@ -16,7 +16,7 @@ pub(crate) fn path(route: &Route) -> String {
     path.replace("{user_id}", "nobody").replace("{id}", "9")
 }
 
-/// Whether the route takes the API key in `Authorization: Bearer` and nowhere else.
+/// Returns whether the route accepts an API key only as a bearer token.
 fn takes_bearer(route: &Route) -> bool {
     matches!(
         route.access,
@@ -301,8 +301,8 @@ fn position_is_awaited_refused_or_ignored() {
     show(&format!("{cluster}.9007199254740991")).expect(400, "position_ahead");
     show("00000001.9007199254740991").expect(200, "");
     show("00000000.9007199254740991").expect(200, "");
-    // Every request that reads the replicated state waits for the position, also the cluster page
-    // and a dry run.
+    // Every read of the replicated state waits for the position, including the cluster status and
+    // dry runs.
     let ahead = format!("{cluster}.9007199254740991");
     for (method, target, body) in [
         ("GET", "/admin/v1/cluster", None),

@@ -1,4 +1,4 @@
-//! The feed over HTTP: list, stream, acknowledgement.
+//! Listing, streaming, and acknowledging revocations over HTTP.
 
 use crate::node::{HttpNode, KEY, node};
 use serde_json::{Value, json};
@@ -6,7 +6,6 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use test_support::http::{HttpResponse, read_head};
 
-/// An open stream of events.
 pub(crate) struct Events {
     lines: BufReader<TcpStream>,
     pub(crate) head: HttpResponse,
@@ -35,7 +34,7 @@ impl Events {
         Self { lines, head }
     }
 
-    /// Reads until the stream ends. Fails if the body is broken off.
+    /// Reads to the end of the stream and asserts that it was not truncated.
     pub(crate) fn end(mut self) {
         let mut rest = String::new();
         self.lines
@@ -47,7 +46,7 @@ impl Events {
         );
     }
 
-    /// The next event. Other lines are skipped, such as the sizes of chunks.
+    /// Reads the next event, skipping other lines such as chunk sizes.
     fn next(&mut self) -> FeedEvent {
         let mut event = FeedEvent {
             id: None,
@@ -76,7 +75,7 @@ impl Events {
         self.next_of(&[name])
     }
 
-    /// The next event that has one of these names.
+    /// Skips events until one matches any of `names`.
     pub(crate) fn next_of(&mut self, names: &[&str]) -> FeedEvent {
         loop {
             let event = self.next();
@@ -190,7 +189,7 @@ fn stream_resumes_after_the_given_position() {
         "",
         &format!("Last-Event-ID: {after}\r\n"),
     ));
-    // A browser reconnects with its first URL, so the header is newer than the parameter.
+    // Browsers reconnect with the original URL, so the header takes precedence over the parameter.
     is_second(Events::open(
         node,
         &format!("?after={}", first.position),

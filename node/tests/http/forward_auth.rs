@@ -1,4 +1,4 @@
-//! Forward authentication: a reverse proxy asks a node about each request.
+//! Forward authentication, in which a reverse proxy checks each request with a node.
 
 use crate::client::send;
 use crate::node::{HttpNode, node};
@@ -55,7 +55,7 @@ fn proxy_learns_the_user_of_a_request() {
     ask(node, "GET", "/v1/forward-authority", &[key]).expect(404, "not_found");
 }
 
-/// Another application's cookie of the same name, as Flask writes it.
+/// A Flask application's unrelated cookie with the same name.
 const FLASK: &str = "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x";
 
 #[test]

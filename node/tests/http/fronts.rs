@@ -1,4 +1,4 @@
-//! A node behind a proxy that it trusts, with an issuer that has a path.
+//! A node behind a trusted proxy, with an issuer URL that includes a path.
 
 use crate::client::send;
 use crate::node::{HttpNode, KEY, start_with};
@@ -48,7 +48,7 @@ fn audit_log_names_the_client(node: HttpNode) {
     {
         for (listener, to) in [("api", node.api), ("admin", node.admin)] {
             let id = format!("req-fronts-{listener}-{at}");
-            // The audit log would merge equal calls, so each one names a different user.
+            // Use a different user each time, because the audit log merges identical calls.
             let body = json!({"user_id": id, "dry_run": true}).to_string();
             let headers = [
                 ("Authorization", bearer.as_str()),

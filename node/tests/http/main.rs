@@ -1,5 +1,4 @@
-//! Tests of the HTTP API against a real node in this process: raw sockets, the real log, the real
-//! store.
+//! Tests the HTTP API over raw sockets against an in-process node with a real log and store.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 mod admin;

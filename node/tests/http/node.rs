@@ -1,4 +1,4 @@
-//! One node in this process, shared by all tests. Each test has its own users.
+//! An in-process node that the tests share. Each test uses different users.
 
 use crate::client::send;
 use crate::watch;
@@ -19,22 +19,20 @@ use test_support::redis::RedisClient;
 use test_support::{DEADLINE, wait_until};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
-/// The root key of the node.
 pub(crate) const KEY: &str = "a-root-key-for-the-stories-of-http";
 
-/// The secret of its cluster.
 const CLUSTER_SECRET: &str = "a-cluster-secret-for-the-stories-of-http";
 
-/// Where the node listens.
+/// The addresses of a running node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HttpNode {
     pub(crate) api: SocketAddr,
     pub(crate) admin: SocketAddr,
-    /// Where it speaks the Redis protocol, if that is on.
+    /// `None` if the Redis listener is disabled.
     pub(crate) redis: Option<SocketAddr>,
 }
 
-/// The shared node. The first test starts it.
+/// Returns the shared node, starting it on first use.
 pub(crate) fn node() -> HttpNode {
     static NODE: OnceLock<HttpNode> = OnceLock::new();
     *NODE.get_or_init(|| start_shared("http", |_| {}))
@@ -48,11 +46,11 @@ pub(crate) fn start_shared(name: &str, change: impl FnOnce(&mut Config)) -> Http
 }
 
 thread_local! {
-    /// Keeps the nodes of a test running until its thread ends.
+    /// Keeps a test's nodes running until its thread exits.
     static RUNNING: RefCell<Vec<UnboundedSender<()>>> = RefCell::default();
 }
 
-/// Stops a node and receives the result. Without it, the node stops after its test.
+/// Stops a node explicitly. Otherwise, the node stops when its test finishes.
 pub(crate) struct Stopper {
     stop: UnboundedSender<()>,
     stopped: mpsc::Receiver<Result<(), String>>,
@@ -67,13 +65,13 @@ impl Stopper {
     }
 }
 
-/// Starts a node with an empty directory of this name, on its own threads and on free ports.
+/// Starts a node on free ports, with an empty data directory called `name`.
 pub(crate) fn start_in(name: &str) -> (HttpNode, Stopper) {
     start_with(name, |_| {})
 }
 
-/// Like [`start_in`], but with the default timers. A confirmed revocation on a new node waits for
-/// `max_staleness_ms`, which is five times as long with the relaxed timers.
+/// Like [`start_node`], but with the default timers. On a new node, a confirmed revocation waits
+/// for `max_staleness_ms`, which is five times longer with the relaxed timers.
 pub(crate) fn start_with_default_timers(name: &str) -> (HttpNode, Stopper) {
     start_with(name, |config| {
         let default = Config::default();
@@ -81,7 +79,7 @@ pub(crate) fn start_with_default_timers(name: &str) -> (HttpNode, Stopper) {
     })
 }
 
-/// Like [`start_in`], with other settings.
+/// Like [`start_node`], but with custom settings.
 pub(crate) fn start_with(name: &str, change: impl FnOnce(&mut Config)) -> (HttpNode, Stopper) {
     watch::listen();
     let (mut config, mark) = (config(&fresh_dir(name)), watch::mark());
@@ -97,7 +95,7 @@ pub(crate) fn start_with(name: &str, change: impl FnOnce(&mut Config)) -> (HttpN
     (node, stopper)
 }
 
-/// Starts a node with these settings, and waits until it is ready.
+/// Starts a node and waits until it is ready.
 pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
     let (tell, addresses) = mpsc::channel();
     let (stop, mut reported) = unbounded_channel();
@@ -127,7 +125,7 @@ pub(crate) fn run(config: Config) -> (HttpNode, View, Stopper) {
     (node, view, Stopper { stop, stopped })
 }
 
-/// The private keys of a node, in the forms in which a log might have them.
+/// Returns the node's private keys in every encoding that could appear in a log.
 fn private_keys(view: &View) -> Vec<String> {
     let ring = SecretRing::new(vec![
         ClusterSecret::from_bytes(CLUSTER_SECRET.as_bytes()).expect("long enough"),
@@ -142,11 +140,10 @@ fn private_keys(view: &View) -> Vec<String> {
     unwrapped.flat_map(|pkcs8| forms(&pkcs8)).collect()
 }
 
-/// Encodes a private key in several ways.
+/// Encodes a private key as Base64, hexadecimal, and a list of numbers.
 ///
-/// The Base64 encoding of a byte string depends on its offset within a group of three bytes, so
-/// there is one part for each offset. Hexadecimal and a list of numbers do not depend on it. All
-/// keys have the same first bytes in their PKCS #8 documents, so only the bytes after them count.
+/// Base64 output depends on alignment, so all three offsets are included. The PKCS #8 prefix is
+/// skipped, because it is the same for every key.
 fn forms(pkcs8: &[u8]) -> Vec<String> {
     const HEAD: usize = 36;
     let secret = &pkcs8[HEAD..HEAD + 30];
@@ -192,7 +189,7 @@ fn config(dir: &Path) -> Config {
     config
 }
 
-/// An empty directory. What an earlier run left there is removed.
+/// Creates an empty directory, removing any leftovers from an earlier run.
 pub(crate) fn fresh_dir(name: &str) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let _ = std::fs::remove_dir_all(&dir);
@@ -201,12 +198,11 @@ pub(crate) fn fresh_dir(name: &str) -> PathBuf {
 }
 
 impl HttpNode {
-    /// Sends a request with the root key, and with a JSON body if there is one.
+    /// Sends a request with the root key and an optional JSON body.
     pub(crate) fn ask(&self, method: &str, target: &str, body: Option<&Value>) -> HttpResponse {
         self.ask_with(method, target, &[], body)
     }
 
-    /// Like `ask`, with more headers.
     pub(crate) fn ask_with(
         &self,
         method: &str,
@@ -217,7 +213,7 @@ impl HttpNode {
         self.ask_by(KEY, method, target, more, body)
     }
 
-    /// Like `ask`, with this API key.
+    /// Like `request`, but authenticates with `key`.
     pub(crate) fn ask_as(
         &self,
         key: &str,
@@ -271,13 +267,12 @@ impl HttpNode {
         RedisClient::open(self.redis.expect("the listener is on"))
     }
 
-    /// Connects to the `redis` listener with this API key.
+    /// Connects to the `redis` listener and authenticates with `key`.
     #[track_caller]
     pub(crate) fn redis_as(&self, key: &str) -> RedisClient {
         RedisClient::log_in(self.redis.expect("the listener is on"), key)
     }
 
-    /// Makes an API key with these scopes.
     #[track_caller]
     pub(crate) fn api_key(&self, name: &str, scopes: &[&str]) -> NewApiKey {
         let reply = self
@@ -292,13 +287,11 @@ impl HttpNode {
         }
     }
 
-    /// Starts a session of this user.
     #[track_caller]
     pub(crate) fn start(&self, user: &str) -> HttpSession {
         self.start_with(&serde_json::json!({ "user_id": user }))
     }
 
-    /// Starts a session with this body.
     #[track_caller]
     pub(crate) fn start_with(&self, body: &Value) -> HttpSession {
         let reply = self.post("/v1/sessions", body).expect(201, "");
@@ -319,7 +312,6 @@ impl HttpNode {
     }
 }
 
-/// A session that was started.
 #[derive(Debug)]
 pub(crate) struct HttpSession {
     pub(crate) id: String,
@@ -328,7 +320,6 @@ pub(crate) struct HttpSession {
     pub(crate) position: String,
 }
 
-/// An API key that was made.
 #[derive(Clone, Debug)]
 pub(crate) struct NewApiKey {
     pub(crate) id: String,
@@ -336,7 +327,7 @@ pub(crate) struct NewApiKey {
 }
 
 impl NewApiKey {
-    /// The path of its route.
+    /// Returns the key's URL path.
     pub(crate) fn path(&self) -> String {
         format!("/admin/v1/api-keys/{}", self.id)
     }

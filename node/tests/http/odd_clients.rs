@@ -21,7 +21,7 @@ fn http2_upgrade_is_ignored_and_the_connection_closed() {
     assert_eq!(started.header("connection"), Some("close"));
 }
 
-/// With this header, the HTTP library treats everything after the head as the body.
+/// With `Upgrade: websocket`, actix treats everything after the headers as the body.
 #[test]
 fn websocket_upgrade_is_ignored() {
     let body = json!({"user_id": "odd-3"}).to_string();
@@ -88,7 +88,7 @@ fn credentials_in_the_wrong_place_are_named() {
     );
 }
 
-/// A request that a proxy has passed on comes from another machine.
+/// A forwarded request is treated as remote, even on a loopback listener.
 #[test]
 fn details_of_readiness_need_a_key_behind_a_proxy() {
     let verbose = |headers: &[(&str, &str)]| {
@@ -102,7 +102,7 @@ fn details_of_readiness_need_a_key_behind_a_proxy() {
     );
 }
 
-/// ureq sends a `POST` without a body like this.
+/// ureq uses chunked encoding for a `POST` without a body.
 #[test]
 fn chunks_without_bytes_are_no_body() {
     let promote = |chunks: &str| {

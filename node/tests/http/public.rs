@@ -150,7 +150,7 @@ fn decode(part: &str) -> Vec<u8> {
         .expect("base64url")
 }
 
-/// Whether the ES256 signature is valid. The `process` tests repeat this check with OpenSSL.
+/// Verifies an ES256 signature. The `process` tests repeat this check with OpenSSL.
 fn verified(pem: &str, message: &str, signature: &[u8]) -> bool {
     use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED, UnparsedPublicKey};
     use base64::Engine as _;
@@ -158,7 +158,7 @@ fn verified(pem: &str, message: &str, signature: &[u8]) -> bool {
     let spki = base64::engine::general_purpose::STANDARD
         .decode(lines)
         .expect("base64");
-    // The point is the last 65 bytes of a SubjectPublicKeyInfo of P-256.
+    // The public point is the last 65 bytes of a P-256 SubjectPublicKeyInfo.
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &spki[spki.len() - 65..])
         .verify(message.as_bytes(), signature)
         .is_ok()
@@ -194,7 +194,7 @@ fn operators_see_cluster_actors_and_metrics() {
     let node = node();
     let session = node.start("public-1");
     let reply = node.get("/admin/v1/cluster").expect(200, "");
-    // A formed cluster shows exactly these members, since scripts rely on them.
+    // Scripts rely on exactly these fields.
     let names = |pointer: &str| -> Vec<String> {
         let object = reply
             .body
@@ -210,7 +210,7 @@ fn operators_see_cluster_actors_and_metrics() {
         names.sort();
         names
     };
-    // Other tests store sessions in this node, and check the report on them.
+    // `stored_sessions` depends on other tests that share this node, which check it separately.
     let mut top = names("");
     top.retain(|name| name != "stored_sessions");
     assert_eq!(

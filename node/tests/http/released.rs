@@ -1,9 +1,9 @@
 //! Data directories written by released binaries. This release must open each of them without
 //! losing data.
 //!
-//! `node/tests/released/README.md` says which release wrote each of them. These tests do not age:
-//! the sessions live for ten years, and an operator has accepted the clock, in case the last entry
-//! is older than 30 days.
+//! `node/tests/released/README.md` lists the release that wrote each directory. To keep the
+//! fixtures from expiring, their sessions last ten years, and the tests accept the wall clock in
+//! case the last entry is more than 30 days old.
 
 use crate::node::{HttpNode, Stopper, fresh_dir, run};
 use crate::redis::with_redis;
@@ -28,8 +28,7 @@ const BEN: &str = "cft_ciKTYVR_PcDO_-I1uUQYLmcYsAhRNIk4VTbUoi_8UZM";
 const CARLA: &str = "cft_GOTvV2n37WIsFU5vs6TBNxMktLPuy_-unwUe6F_lfgg";
 const SHOP: &str = "cfk_ruEnppRzvvTr3KypmoRmp3W0OUYiQWkyEpkCGShDH_Y";
 
-/// Copies a data directory with the modes that a node gives it. Git keeps neither modes nor empty
-/// folders.
+/// Copies a data directory and restores its permissions, which Git doesn't preserve.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir(to).expect("a new folder");
     fs::set_permissions(to, Permissions::from_mode(0o700)).expect("a private folder");
@@ -45,12 +44,12 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Starts this release with a copy of a released directory. Also returns the root API key.
+/// Starts a node on a copy of a fixture. Also returns the root API key.
 fn opened(name: &str) -> (HttpNode, String, Stopper) {
     started(copied(name, name))
 }
 
-/// `copy_name` keeps the copies of two tests apart.
+/// `copy_name` must be unique to the test.
 fn copied(name: &str, copy_name: &str) -> PathBuf {
     let data_dir = fresh_dir(&format!("released-{copy_name}")).join("data");
     copy(
@@ -78,9 +77,9 @@ fn started(data_dir: PathBuf) -> (HttpNode, String, Stopper) {
     (node, root.trim().to_owned(), stopper)
 }
 
-/// Checks that a released directory has the revocation of a session, and that a node has refused the
-/// session. The record of that ending is older than its retention. So a node deletes it a second after
-/// its start, and then does not know the session.
+/// Asserts that the fixture contains the session's revocation and that the node rejected the token.
+/// The record is past its retention period and is deleted a second after startup, so
+/// `session_not_found` is also accepted.
 fn assert_revoked(name: &str, token: &str, reply: &HttpResponse) {
     let settings = DataSettings {
         data_dir: copied(name, &format!("{name}-stored")),
@@ -197,14 +196,14 @@ fn data_of_sessions_opens_whole() {
     };
     let anna = data_of("cft_1EC0QyO68hHyUd8t6Dr9XmEeM2XGmaNKu1TdgcHeby8");
     assert_eq!(anna, (json!("anna"), "a basket".to_owned()));
-    // An application has stored this session by the Redis protocol.
+    // This session was stored through the Redis protocol.
     let (dora, stored) = data_of("sess:GzQoI0jwT5yQ2bLkXv7nPd0000000016");
     assert_eq!(dora, "dora");
     assert!(stored.contains(r#""basket":[1,2]"#), "{stored}");
     stopper.stop().expect("a clean stop");
 }
 
-/// Each application of `level-20` lists and reads its own stored session, and no other.
+/// Asserts that each application in `level-20` can list and read only its own sessions.
 #[track_caller]
 fn assert_stored_sessions(node: &HttpNode) {
     let keys = [1, 2, 3].map(|number| format!("sess:GzQoI0jwT5yQ2bLkXv7nPd{number:010}"));
@@ -294,7 +293,7 @@ fn stored_keys_of_level_20_survive_a_rewrap() {
     let old = fs::read_to_string(&secret_file).expect("the secret");
     fs::write(&secret_file, format!("{NEW}\n{old}")).expect("both secrets");
     let (node, root, stopper) = started(data_dir.clone());
-    // The node first raises the level of the cluster.
+    // The node must raise the cluster's format level first.
     wait_until("the rewrap is complete", || {
         let reply = node.ask_as(&root, "POST", "/admin/v1/secrets/rewrap", None);
         reply.expect(200, "").body["complete"] == true
@@ -324,7 +323,7 @@ fn format_3_becomes_format_4_without_a_loss() {
     let segments = fs::read_dir(data_dir.join("log/segments")).expect("the segments");
     assert_eq!(segments.count(), 1);
 
-    // A stopped node keeps its directory locked until this process ends.
+    // A stopped node keeps its directory locked until this process exits.
     let again = data_dir.with_file_name("again");
     copy(&data_dir, &again);
     let (node, root, stopper) = started(again);
@@ -369,7 +368,7 @@ fn directory_of_format_3_opens_whole() {
         "{policy}"
     );
     let keys = ask("/admin/v1/keys");
-    // A signing key of more than 30 days is rotated at once.
+    // A signing key older than 30 days is rotated on startup.
     let is_whole =
         keys["generation"].as_u64() >= Some(2) && keys["keys"].as_array().map(Vec::len) >= Some(3);
     assert!(is_whole, "{keys}");

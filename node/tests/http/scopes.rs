@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use test_support::http::HttpResponse;
 
-/// For each scope, a key that has only this one, and a key that has all the others.
+/// For each scope, a key with only that scope and a key with all the others.
 struct ScopeKeys(BTreeMap<&'static str, (NewApiKey, NewApiKey)>);
 
 impl ScopeKeys {
@@ -39,10 +39,10 @@ impl ScopeKeys {
     }
 }
 
-/// The scope that the table of routes names; `None` for a route that is open to everybody.
+/// Returns the scope that a route requires of a bearer API key, if any.
 fn scope_of(route: &Route) -> Option<&'static str> {
     match route.access {
-        // Routes of the last three kinds take the API key in other ways, or a session token, and have their own tests.
+        // Client, proxy, and user routes authenticate differently and are tested separately.
         RouteAccess::Open | RouteAccess::Client(_) | RouteAccess::Proxy(_) | RouteAccess::User => {
             None
         }
@@ -65,10 +65,10 @@ fn assert_lacks(reply: HttpResponse, scope: &str, what: &str) {
     );
 }
 
-/// A new member can do everything, so inviting one needs every scope.
+/// Inviting a member requires every scope, because members have full access.
 const EVERY_SCOPE: (&str, &str) = ("POST", "/admin/v1/cluster/invitations");
 
-/// The routes of operators that always show sessions or user ids.
+/// Admin routes that always expose sessions or user IDs.
 const SHOW_SESSIONS: [&str; 3] = [
     "/admin/v1/search",
     "/admin/v1/sessions",
@@ -87,7 +87,7 @@ fn every_route_needs_exactly_its_own_scope() {
         let Some(scope) = scope_of(route) else {
             continue;
         };
-        // HEAD shows the same status as the stream, and its response ends.
+        // HEAD returns the same status without starting an endless stream.
         let method = if route.pattern.ends_with("/stream") {
             "HEAD"
         } else {
@@ -138,9 +138,8 @@ fn every_route_needs_exactly_its_own_scope() {
     }
 }
 
-/// Requests that need a second scope besides that of their route: the method, the path, the body
-/// and both scopes. The wide revocation is only a dry run, since other tests have sessions on this
-/// node.
+/// Returns the method, path, body, and scopes of requests that need an additional scope. The bulk
+/// revocation is a dry run, because other tests share this node.
 fn more_than_the_route(
     node: HttpNode,
 ) -> Vec<(&'static str, &'static str, Value, [&'static str; 2])> {

@@ -1,4 +1,4 @@
-//! The sidecar against a node: the contract of its five paths.
+//! Tests the sidecar's five routes against a real node.
 
 use crate::client::send;
 use crate::node::{HttpNode, HttpSession, node};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use test_support::http::HttpResponse;
 use test_support::wait_until;
 
-/// One sidecar for all tests. Its API key may only follow the feed.
+/// Returns the shared sidecar, whose API key can only read the feed.
 fn sidecar() -> (HttpNode, SocketAddr) {
     static SIDECAR: OnceLock<SocketAddr> = OnceLock::new();
     let node = node();
@@ -53,7 +53,7 @@ fn start_as(stale: StaleMode, nodes: Vec<String>, api_key: &str) -> SocketAddr {
             let telemetry = Telemetry::metrics_only().expect("the only recorder of this process");
             let running = Sidecar::start(settings, telemetry).expect("the sidecar starts");
             tell.send(running.address()).expect("the test is waiting");
-            // The sidecar runs until the process ends.
+            // The sidecar runs until the process exits.
             std::future::pending::<()>().await;
         });
     });
@@ -72,8 +72,8 @@ fn verify(sidecar: SocketAddr, body: &Value) -> HttpResponse {
     )
 }
 
-/// Starts a session, and waits until the sidecar accepts its JWT. The sidecar may have to fetch the
-/// keys first.
+/// Creates a session and waits until the sidecar accepts its JWT, which may require fetching the
+/// keys.
 fn known(node: HttpNode, sidecar: SocketAddr, user: &str) -> HttpSession {
     let session =
         node.start_with(&json!({"user_id": user, "claims": {"active": false, "role": "admin"}}));
@@ -394,8 +394,7 @@ fn stale_sidecar_judges_no_token() {
 #[test]
 fn stale_sidecar_asks_a_node_if_configured() {
     let (node, _) = sidecar();
-    // This key may ask a node about a session but not follow the feed. So the sidecar is never
-    // fresh.
+    // This key can validate sessions but can't read the feed, so the sidecar is never fresh.
     let key = node.api_key("asks", &["sessions:read"]);
     let asking = start_as(
         StaleMode::AskANode,
@@ -430,7 +429,8 @@ fn sidecar_reports_its_metrics() {
         &format!("curfew_verifier_follows{{node=\"http://{}\"}} 1", node.api),
         "curfew_verifier_verdicts_total{code=\"accepted\"} ",
     ] {
-        // All sidecars of this process write to the same gauges, each when its metrics are read.
+        // Retry, because all sidecars in this process share these gauges and overwrite them when
+        // scraped.
         wait_until(&format!("{needle} is measured"), || {
             send(sidecar, "GET", "/metrics", &[], b"")
                 .text

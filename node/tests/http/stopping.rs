@@ -1,4 +1,4 @@
-//! What the clients of a stopping node see.
+//! Graceful shutdown as seen by clients.
 
 use crate::node::{KEY, start_in};
 use serde_json::json;
@@ -7,8 +7,8 @@ use test_support::connect;
 use test_support::http::encode;
 use test_support::wait_until;
 
-/// A stream ends like a complete body, not like a broken connection. Otherwise a client could
-/// report an error, or treat half an event as a complete one.
+/// If the connection were just dropped, a client could report an error or mistake a partial event
+/// for a complete one.
 #[test]
 fn stopping_node_ends_its_streams_cleanly() {
     let (node, stopper) = start_in("http-stopping");

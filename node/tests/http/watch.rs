@@ -1,5 +1,5 @@
-//! No log line may contain a secret that a node issued or a client sent. This module searches every
-//! log line of this process's nodes for those secrets, including lines at the `debug` level.
+//! Captures this process's logs, including `debug` lines, and checks that they contain no secret
+//! that a node issued or a client sent.
 
 use serde_json::Value;
 use std::collections::HashMap;
@@ -12,17 +12,14 @@ use tracing_subscriber::prelude::*;
 
 /// Shorter strings are not treated as secrets, because they occur in every log.
 const SECRET_MIN: usize = 16;
-/// The search looks for this many first bytes of a secret before it compares the rest.
+/// The number of leading bytes by which secrets are indexed.
 const START: usize = 12;
 
-/// The longest secret. Each search begins this far before the end of the last one, since a secret
-/// may lie across that point.
+/// Consecutive scans overlap by this much, in case a secret spans the boundary.
 const SECRET_MAX: usize = 2_048;
 
-/// Secrets by their first bytes.
 struct LoggedSecrets {
-    /// One bit for each three-byte prefix that a secret may start with. This check alone skips most
-    /// positions in a log.
+    /// A bitmap of the secrets' three-byte prefixes, which quickly rules out most positions.
     firsts: Vec<u64>,
     by_start: HashMap<[u8; START], Vec<String>>,
 }
@@ -50,7 +47,7 @@ impl LoggedSecrets {
         }
     }
 
-    /// The first secret in the text, and its position.
+    /// Returns the first secret in `text` and its offset.
     fn find_in(&self, text: &[u8]) -> Option<(&str, usize)> {
         for (at, window) in text.windows(START).enumerate() {
             let (word, bit) = place(window);
@@ -72,17 +69,17 @@ fn place(start: &[u8]) -> (usize, u64) {
     (firsts / 64, 1 << (firsts % 64))
 }
 
-/// All log lines of the nodes of this process.
+/// The captured log output of all nodes in this process.
 static SAID: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
-/// All secrets, and the position in `SAID` up to which the text has none of them.
+/// The registered secrets, and the offset up to which `LOG` has been scanned.
 static KNOWN: Mutex<Option<(LoggedSecrets, usize)>> = Mutex::new(None);
 
 fn said() -> MutexGuard<'static, Vec<u8>> {
     SAID.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A log writer in place of standard error.
+/// A writer that appends to `LOG`.
 struct Lines;
 
 impl io::Write for Lines {
@@ -120,12 +117,11 @@ fn assert_clean(needles: &LoggedSecrets, text: &[u8]) {
     }
 }
 
-/// Records all log lines of this process from the first call on.
+/// Starts capturing this process's logs. Later calls have no effect.
 pub(crate) fn listen() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // openraft logs itself at every step. It is given no secrets, so its lines of level `info`
-        // are enough.
+        // openraft is very verbose at `debug` and never sees secrets, so `info` is enough.
         let levels = Targets::new()
             .with_default(LevelFilter::DEBUG)
             .with_target("openraft", LevelFilter::INFO);
@@ -140,12 +136,11 @@ pub(crate) fn listen() {
     });
 }
 
-/// The length of the log so far. A secret that is handed out later cannot be in that part.
+/// Returns the log's current length. Secrets issued later can't appear before this offset.
 pub(crate) fn mark() -> usize {
     said().len()
 }
 
-/// The log lines with this text.
 pub(crate) fn lines_with(text: &str) -> Vec<String> {
     String::from_utf8_lossy(&said())
         .lines()
@@ -154,8 +149,8 @@ pub(crate) fn lines_with(text: &str) -> Vec<String> {
         .collect()
 }
 
-/// Adds secrets that were made after `mark`. Fails if the log has one of them, or another known
-/// secret.
+/// Registers secrets issued after `log_offset`, and asserts that no registered secret has been
+/// logged.
 #[track_caller]
 pub(crate) fn learn<'a>(secrets: impl IntoIterator<Item = &'a str>, mark: usize) {
     let secrets: Vec<&str> = secrets.into_iter().collect();
@@ -174,7 +169,7 @@ pub(crate) fn learn<'a>(secrets: impl IntoIterator<Item = &'a str>, mark: usize)
     *clean = from + since.len();
 }
 
-/// Adds the credentials of a request and the secrets of its response.
+/// Registers the credentials in a request and the secrets in its response.
 #[track_caller]
 pub(crate) fn learn_from(headers: &[(&str, &str)], reply: &HttpResponse, mark: usize) {
     let sent = headers.iter().filter(|(name, _)| {
@@ -192,7 +187,7 @@ pub(crate) fn learn_from(headers: &[(&str, &str)], reply: &HttpResponse, mark: u
     learn(sent.chain(handed_out), mark);
 }
 
-/// Collects session tokens and API keys, and of JWTs the payload and the signature.
+/// Collects tokens, API keys, session data, and JWT payloads and signatures.
 fn collect<'a>(answer: &'a Value, secrets: &mut Vec<&'a str>) {
     match answer {
         Value::Object(members) => {

@@ -37,7 +37,7 @@ enum Fault {
 struct Files {
     stored: BTreeMap<PathBuf, Vec<u8>>,
     delayed: Vec<(PathBuf, Vec<u8>)>,
-    /// The faults of the next requests.
+    /// Faults to inject into upcoming requests.
     faults: Vec<Option<Fault>>,
 }
 
@@ -121,7 +121,7 @@ enum Action {
     Restore,
 }
 
-/// A node, what it does, and the faults that its requests encounter.
+/// Generates a node index, an action, and the faults to inject during that action.
 fn steps() -> impl Strategy<Value = (usize, Action, Vec<Option<Fault>>)> {
     let restart = (
         any::<bool>(),
@@ -198,7 +198,7 @@ impl World {
         world
     }
 
-    /// A world with a fixed log of at least 40 entries, the first 10 of which are archived.
+    /// Uses a fixed log of at least 40 entries, the first 10 of which are archived.
     fn archived() -> Self {
         let mut runner = TestRunner::deterministic();
         let mut generated =
@@ -291,7 +291,7 @@ impl World {
         Ok(())
     }
 
-    /// Commits entries and runs without faults until all of them must be archived.
+    /// Commits entries and runs without faults for long enough to archive them all.
     fn settle(&mut self, committed: usize) -> State {
         self.committed = committed;
         self.storage.files().faults.clear();

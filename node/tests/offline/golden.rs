@@ -1,5 +1,5 @@
-//! Golden bytes. What is stored on disk or written to the log is a promise. If a line changes here,
-//! nodes of two releases misread each other, or a new release misreads its own disk.
+//! Golden tests for the on-disk and log formats. If these bytes change, different releases misread
+//! each other's log entries, or an upgraded node misreads its own disk.
 
 use curfew_model::codec;
 use curfew_model::command::*;
@@ -12,7 +12,7 @@ use std::fmt::{Debug, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compares with the fixture. When they differ, the failure shows the new content.
+/// Compares `lines` with the golden file, printing the new content on a mismatch.
 fn assert_golden(name: &str, lines: &[(String, Vec<u8>)]) {
     let mut text = String::new();
     for (what, bytes) in lines {
@@ -52,8 +52,8 @@ fn line<T: Serialize + DeserializeOwned + PartialEq + Debug>(
     (what.to_owned(), bytes)
 }
 
-/// Checks that the samples have every variant: each tag without a sample is unknown, also the one
-/// after the last.
+/// Asserts that the samples cover every variant, by checking that each missing tag, up to one past
+/// the highest, is unknown to the decoder.
 fn assert_complete<T: DeserializeOwned>(what: &str, tags: impl IntoIterator<Item = u8>) {
     let tags: BTreeSet<u8> = tags.into_iter().collect();
     let last = *tags.last().expect("there are samples");
@@ -516,7 +516,7 @@ fn every_command_has_its_golden_bytes() {
             .chain(policies)
             .collect::<Vec<_>>(),
     );
-    // Later commands are in the test of their level.
+    // Newer commands are compared in the test for their format level.
     let all = commands
         .into_iter()
         .chain(commands_of_level_21())
@@ -547,7 +547,7 @@ fn every_command_has_its_golden_bytes() {
     );
 }
 
-/// Each record that grew with a format level has a sample with its new members.
+/// Covers every record that gained fields in level 15.
 #[test]
 fn level_15_has_its_golden_bytes() {
     let visitor = Session {
@@ -571,7 +571,8 @@ fn level_15_has_its_golden_bytes() {
         },
     );
     let (_, cluster) = state.rows().next().expect("the row of the cluster");
-    // A start without a user needs a higher level since then, but its old bytes stay readable.
+    // An anonymous `Start` is now encoded at a higher level, but its old encoding must stay
+    // readable.
     let start = Command::Start(Start {
         user_id: None,
         ..start(1, "")
@@ -596,7 +597,7 @@ fn level_15_has_its_golden_bytes() {
     assert_eq!(levels, [codec::VERSION, 15, 15, 15, 15]);
 }
 
-/// The same for the commands and rows of sessions under keys of an application.
+/// Level 16 adds sessions that are stored under application-chosen keys.
 #[test]
 fn level_16_has_its_golden_bytes() {
     let key = |writer, refused_at| StoredSessionKey {
@@ -660,7 +661,7 @@ fn level_16_has_its_golden_bytes() {
     );
 }
 
-/// The same for changes of a session that apply at once.
+/// Level 17 adds session changes that apply immediately.
 #[test]
 fn level_17_has_its_golden_bytes() {
     let changed = Session {
@@ -689,7 +690,7 @@ fn level_17_has_its_golden_bytes() {
     assert!(lines.iter().all(|(_, bytes)| bytes[0] == 17));
 }
 
-/// The same for sessions in which one user acts as another.
+/// Level 18 adds impersonation.
 #[test]
 fn level_18_has_its_golden_bytes() {
     let (session_id, reason) = (SessionId([3; 16]), "ticket 4711".to_owned());
@@ -715,7 +716,7 @@ fn level_18_has_its_golden_bytes() {
     assert!(lines.iter().all(|(_, bytes)| bytes[0] == 18));
 }
 
-/// The same for receipts.
+/// Level 20 adds receipts.
 #[test]
 fn level_20_has_its_golden_bytes() {
     let text = |text: &str| Some(text.to_owned());
@@ -822,7 +823,7 @@ fn commands_of_level_21() -> Vec<Command> {
     commands
 }
 
-/// `index` is that of the entry with the second command.
+/// `index` is the log index of the second command.
 fn commands_of_providers(index: u64) -> Vec<Command> {
     use curfew_model::command::{
         ChangeWebhook, NewWebhook, NoteDelivery, NoteProvider, WebhookChange,
@@ -1067,7 +1068,6 @@ fn commands_of_stores() -> Vec<Command> {
     ]
 }
 
-/// The same for level 21. Its commands are applied to a cluster that has reached the level.
 #[test]
 fn level_21_has_its_golden_bytes() {
     let commands = commands_of_level_21();
@@ -1092,14 +1092,14 @@ fn level_21_has_its_golden_bytes() {
         .filter(|(key, value)| value[0] == 21 || key[0] >= 25);
     lines.extend(rows.map(|(key, value)| (format!("row {}", hex(&key)), value)));
     assert_golden("level-21.txt", &lines);
-    // New kinds of rows need no level.
+    // New row types don't need to carry the format level.
     let has_level = |(what, bytes): &(String, Vec<u8>)| {
         bytes[0] == 21 || ("row 19".."row 23").contains(&what.as_str())
     };
     assert!(lines.iter().all(has_level));
 }
 
-/// The same for level 22: a request with a ticket, and the row of its proposer.
+/// Level 22 adds sequence IDs to requests, and a row for each proposer.
 #[test]
 fn level_22_has_its_golden_bytes() {
     let mut state = eventful();
@@ -1236,7 +1236,7 @@ fn commands_of_level_22() -> Vec<Command> {
     commands
 }
 
-/// `index` is that of the entry with the second command.
+/// `index` is the log index of the second command.
 fn commands_of_watched_providers(index: u64) -> Vec<Command> {
     use curfew_model::command::{ChangeWebhook, WebhookChange};
     use curfew_model::domain::{StreamStatus, Subject, WebhookHeaders};
@@ -1404,7 +1404,8 @@ fn commands_of_level_24_have_their_golden_bytes() {
     assert_golden("level-24-commands.txt", &lines);
 }
 
-/// Level 19 changes no record, only the data directory: `released/format-4` is its sample.
+/// Level 19 has no test here, because it changes only the directory layout, which
+/// `released/format-4` covers.
 #[test]
 fn newest_level_has_a_sample() {
     assert_eq!(
@@ -1498,7 +1499,7 @@ fn parts_of_rows_have_their_golden_bytes() {
             kid: "kid-1".to_owned(),
         }),
     ];
-    // Later scopes are in the test of their level.
+    // Newer scopes are compared in the test for their format level.
     let later = [5];
     let endings = endings();
     let lines = endings.iter().map(|ending| {
@@ -1518,7 +1519,7 @@ fn parts_of_rows_have_their_golden_bytes() {
     assert_complete::<Cause>("cause", endings.iter().map(|ending| ending.cause.tag()));
 }
 
-/// A short history of a cluster, which leaves a row of each kind.
+/// Builds a state with a row of each basic type by applying a short history.
 fn eventful() -> State {
     let mut state = State::default();
     let mut at = Timestamp(1_767_261_600_000);

@@ -1,4 +1,4 @@
-//! Checks that each link and each mention of a page leads to something that exists.
+//! Checks the documentation for broken links and file references.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use test_support::repository::{files, pages, root};
 
 const PICTURE_BYTES_MAX: u64 = 200 * 1024;
 
-/// Each file that is text, with its content.
+/// Returns the path and contents of every text file in the repository.
 fn texts() -> impl Iterator<Item = (String, String)> {
     files().into_iter().filter_map(|file| {
         let text = std::fs::read_to_string(root().join(&file)).ok()?;
@@ -14,7 +14,7 @@ fn texts() -> impl Iterator<Item = (String, String)> {
     })
 }
 
-/// The file that a link of a page leads to, and its anchor.
+/// Resolves a link relative to `page`, returning the target file and anchor.
 fn follow<'a>(page: &str, link: &'a str) -> (PathBuf, Option<&'a str>) {
     let (path, anchor) = link
         .split_once('#')
@@ -30,7 +30,7 @@ fn exists(file: &Path, anchor: Option<&str>) -> bool {
     file.exists() && anchor.is_none_or(|anchor| has_heading(file, anchor))
 }
 
-/// Whether a Markdown page has this anchor. Renamed headings keep their old anchor as an HTML tag.
+/// Returns whether a Markdown page has the anchor, either as a heading or as an HTML tag.
 pub(crate) fn has_heading(page: &Path, anchor: &str) -> bool {
     let text = std::fs::read_to_string(page).expect("the page is there");
     let mut is_code = false;
@@ -68,8 +68,7 @@ fn links_of_pages_lead_to_files_and_headings() {
     assert!(broken.is_empty(), "{broken:#?}");
 }
 
-/// The binary's messages, comments, and alerts refer to a page by its path from the repository
-/// root.
+/// Error messages, comments, and alerts refer to pages by their path from the repository root.
 #[test]
 fn pages_that_other_files_name_exist() {
     let (mut broken, mut count) = (Vec::new(), 0);

@@ -1,5 +1,4 @@
-//! Checks the files in `configs/monitoring/` and the lists of metrics and findings in `docs/` against the
-//! metrics of the node.
+//! Checks that the alerts, dashboard, and reference docs match the node's metrics and findings.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -9,15 +8,14 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use test_support::repository::root;
 
-/// The labels that Prometheus adds: to each scraped series, to buckets of histograms, and to
-/// alerts.
+/// Labels that Prometheus itself adds to series, histogram buckets, and alerts.
 const LABELS_OF_PROMETHEUS: &[&str] = &["instance", "job", "le", "alertname"];
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The metric with this name. The series of a histogram have endings of their own.
+/// Looks up a metric by series name, taking histogram suffixes into account.
 fn metric(name: &str) -> Option<&'static Metric> {
     let is_series_of = |histogram: &Metric| {
         ["_bucket", "_sum", "_count"]
@@ -37,8 +35,8 @@ fn is_name(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || letter == '_'
 }
 
-/// The labels of a selector such as `route="/{id}", status=~"5.."} > 0`. What stands in quotes is a
-/// value.
+/// Extracts the label names from the rest of a selector, such as
+/// `route="/{id}", status=~"5.."} > 0`.
 fn labels(selector: &str) -> Vec<&str> {
     let mut labels = Vec::new();
     for outside in selector.split('"').step_by(2) {
@@ -55,7 +53,6 @@ fn labels(selector: &str) -> Vec<&str> {
     labels
 }
 
-/// The substrings between `start` and `end`.
 fn between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
     text.split(start)
         .skip(1)
@@ -63,8 +60,8 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// The metrics and labels in `text` that no node exports. `text` is an expression, along with the
-/// messages that use its labels.
+/// Returns the metrics and labels that no node exports. `text` is a PromQL expression along with
+/// its message templates.
 fn unknown(text: &str) -> Vec<String> {
     let (mut unknown, mut known_labels) = (
         Vec::new(),
@@ -107,7 +104,6 @@ fn unknown(text: &str) -> Vec<String> {
     unknown
 }
 
-/// The queries of the dashboard's panels.
 fn targets() -> Vec<Value> {
     let dashboard: Value =
         serde_json::from_str(&read("configs/monitoring/dashboard.json")).unwrap();

@@ -1,4 +1,4 @@
-//! Checks the files in `configs/`. Every key is documented, has its default value, and names its
+//! Checks the files in `configs/`. Every setting must be documented with its default value and
 //! environment variable.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -21,12 +21,11 @@ fn load(path: PathBuf) -> Config {
     Config::load(&flags).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// One `key = value` of the reference, commented out or not.
+/// A `key = value` line in `reference.toml`, which may be commented out.
 struct ReferenceLine {
     key: String,
     line: usize,
     live: bool,
-    /// The comment above it.
     prose: String,
 }
 
@@ -59,7 +58,8 @@ fn entries(text: &str) -> Vec<ReferenceLine> {
     entries
 }
 
-/// The keys of the settings, and whether each has a fixed default. That of `workers` follows the cores.
+/// Maps each setting to whether it has a fixed default. The default for `workers` depends on the
+/// core count.
 fn keys() -> BTreeMap<String, bool> {
     let all = serde_json::to_value(Config::default()).unwrap();
     let sections = all.as_object().unwrap().iter();
@@ -142,7 +142,6 @@ fn reference_documents_every_key_once() {
     );
 }
 
-/// A commented example must load once it is uncommented.
 #[test]
 fn every_example_of_the_reference_loads() {
     let text = std::fs::read_to_string(configs().join("reference.toml")).unwrap();
@@ -151,7 +150,7 @@ fn every_example_of_the_reference_loads() {
         .into_iter()
         .filter(|entry| !entry.live)
         .collect();
-    // A certificate and its key are given together or not at all.
+    // A certificate and its key must be set together.
     let pair = |key: &str| key.replace("private_key_file", "certificate_file");
     let needs = |key: &str, other: &str| {
         pair(key) == pair(other) || (key, other) == ("sentinel.listen", "redis.listen")
@@ -171,7 +170,7 @@ fn every_example_of_the_reference_loads() {
         });
         let path = dir.path().join(format!("{}.toml", entry.key));
         std::fs::write(&path, uncommented.collect::<Vec<_>>().join("\n")).unwrap();
-        // The example of `workers` is the default on a machine with as many cores.
+        // On a machine with the right core count, the `workers` example equals the default.
         if let Some(section) = entry.key.strip_suffix(".workers") {
             let loaded = serde_json::to_value(load(path)).unwrap();
             assert_eq!(loaded[section]["workers"], 3, "{}", entry.key);
@@ -213,7 +212,7 @@ fn every_policy_setting_is_described_with_its_bounds() {
     for setting in SETTINGS.iter().chain(SETTINGS_BESIDE) {
         let variable = format!("CURFEW__POLICY__{}\n", setting.name.to_uppercase());
         let in_file = file.split("\n\n").find(|part| part.contains(&variable));
-        // Some settings cannot stand in a file.
+        // Some settings cannot be set in the configuration file.
         let item = format!("| `{}` |", setting.name);
         let row = in_file
             .or_else(|| page.lines().find(|line| line.starts_with(&item)))

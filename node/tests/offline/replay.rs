@@ -1,5 +1,5 @@
-//! Properties that hold for every log. The same log gives the same state, whatever restarts,
-//! snapshots and clocks do. A session that has ended never becomes active again.
+//! Property tests for the state machine. Replaying a log always produces the same state, regardless
+//! of restarts, snapshots, and clock skew, and an ended session never becomes active again.
 
 mod api_keys;
 mod commands;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 const LOG_MAX: usize = 120;
 
-/// 64 logs for each property, or as many as the variable `PROPTEST_CASES` says.
+/// Runs 64 cases per property unless `PROPTEST_CASES` is set.
 pub(crate) fn some_cases() -> ProptestConfig {
     let asked = std::env::var_os("PROPTEST_CASES").is_some();
     let default = ProptestConfig::default();
@@ -42,7 +42,7 @@ fn rows(state: &State) -> BTreeMap<Vec<u8>, Vec<u8>> {
     state.rows().collect()
 }
 
-/// The state of a node after a restart, or after it installed a snapshot.
+/// Rebuilds the state from its rows, as a restart or snapshot installation does.
 fn reloaded(state: &State) -> State {
     let mut loader = Loader::new();
     for (key, value) in state.rows() {
@@ -180,7 +180,7 @@ proptest! {
     }
 }
 
-/// Compares everything that readers can ask the state with the model.
+/// Asserts that every query returns the same result from the state and the model.
 fn compare(state: &State, model: &Model) {
     let now = model.now;
     assert_eq!(state.last_at(), now);
@@ -292,7 +292,7 @@ fn compare(state: &State, model: &Model) {
     }
 }
 
-/// Remembers how each session has ended.
+/// Checks that an ended session stays ended, with the same time and cause.
 #[derive(Default)]
 struct Graveyard {
     alive: BTreeSet<LogIndex>,
@@ -327,7 +327,7 @@ impl Graveyard {
                 (Some(SessionStatus::Active), None) => {
                     self.alive.insert(rev);
                 }
-                // A recovery can replace an ending that has not been written to the record yet.
+                // A recovery can override a revocation that has not been finalized yet.
                 (Some(ended), Some(_)) if is_recovery => {
                     self.dead.insert(rev, ended);
                 }
@@ -349,8 +349,8 @@ impl Graveyard {
     }
 }
 
-/// The moment and the cause of an ending. An expiry may be written later, but its moment and its
-/// cause are still those of the deadline. Other endings stay as they are.
+/// Formats when and why a session ended. An expiry formats the same before and after it is written
+/// to the record.
 fn moment_and_kind(status: &SessionStatus) -> String {
     match status {
         SessionStatus::Expired(it) => format!("expired {:?} idle {}", it.at, it.idle),
@@ -362,8 +362,7 @@ fn moment_and_kind(status: &SessionStatus) -> String {
     }
 }
 
-/// Checks the generator of logs. The properties above prove little if it misses some kinds of rows
-/// or commands.
+/// The properties above prove little if the generator misses some kinds of rows or commands.
 #[test]
 fn modeled_logs_reach_the_expected_rows_and_commands() {
     use proptest::strategy::ValueTree;
@@ -371,7 +370,7 @@ fn modeled_logs_reach_the_expected_rows_and_commands() {
     let (mut tags, mut commands) = (BTreeSet::new(), BTreeSet::new());
     let mut ended_with_actor = BTreeSet::new();
     for nth in 0..1_000 {
-        // Acting sessions are rare: in most logs, the time jumps past the end of their actors'.
+        // Impersonation is rare, because in most logs time jumps past the impersonator's expiry.
         if nth >= 40 && ended_with_actor.len() >= 5 {
             break;
         }
@@ -386,7 +385,8 @@ fn modeled_logs_reach_the_expected_rows_and_commands() {
         );
         let mut state = State::default();
         for entry in &log {
-            // `changed_rows_add_up_to_the_state` shows that these are all rows that the state ever has.
+            // `row_changes_reproduce_the_state` verifies that every row appears among these
+            // changes.
             let changed = apply(&mut state, entry)
                 .into_iter()
                 .flat_map(|applied| applied.rows);
@@ -419,8 +419,8 @@ fn modeled_logs_reach_the_expected_rows_and_commands() {
 #[test]
 fn every_command_is_generated_and_takes_effect() {
     use proptest::strategy::ValueTree;
-    /// Outcomes, cluster time, the floor, idempotency keys, and write sequence IDs, which any entry
-    /// can change.
+    /// Rows that any entry can change: outcomes, cluster time, the revocation floor, idempotency
+    /// keys, and write sequence IDs.
     const BOOKKEEPING_TAGS: [u8; 5] = [8, 10, 11, IDEMPOTENCY_TAG, 35];
     const IDEMPOTENCY_TAG: u8 = 13;
     let mut runner = proptest::test_runner::TestRunner::deterministic();
@@ -462,7 +462,7 @@ fn every_command_is_generated_and_takes_effect() {
     assert!(unwritten_tags.is_empty(), "no rows: {unwritten_tags:?}");
 }
 
-/// Whether a user acted as another in this session, and it ended with the actor's own session.
+/// Returns whether the session was revoked because its impersonator's session ended.
 fn has_ended_with_actor(session: &Session) -> bool {
     let (Some(actor), Some(ending)) = (&session.actor, &session.ended) else {
         return false;

@@ -1,7 +1,6 @@
-//! G6 in virtual time: months of key rotations by operators and by leaders' periodic tasks, which
-//! may be late, duplicated, or replaced. A verifier that fetches the JWKS once a day and receives
-//! no updates in between never rejects a valid JWT. Every JWT that is eligible for exchange can be
-//! exchanged.
+//! Tests guarantee G6 by simulating months of key rotations, both manual and scheduled, with late
+//! and duplicate leaders. A verifier that only fetches the JWKS once a day must never reject a
+//! valid JWT, and every JWT must stay exchangeable for its full exchange window.
 
 use curfew_model::command::{
     Command, Init, Outcome, Refusal, Request, RetireSigningKeys, RotateSigningKey,
@@ -18,10 +17,10 @@ const SECOND: u64 = 1_000;
 const HOUR: u64 = 3_600 * SECOND;
 const DAY: u64 = 24 * HOUR;
 
-/// How long caches may keep a JWKS, by its `Cache-Control`.
+/// The JWKS response's `max-age`.
 const CACHED_MS: u64 = 300 * SECOND;
-/// `docs/run/secrets.md` asks verifiers to get the keys once a day. The time in caches and the
-/// staleness of the node are part of that day.
+/// `docs/run/secrets.md` requires a daily key fetch. Cache age and node staleness count toward that
+/// day.
 const FETCH_EVERY_MS: u64 = DAY - CACHED_MS - 2 * SECOND;
 
 fn key(kid: String, state: SigningKeyState) -> SigningKeyRecord {
@@ -44,15 +43,13 @@ fn key(kid: String, state: SigningKeyState) -> SigningKeyRecord {
     }
 }
 
-/// What happens next.
 #[derive(Clone, Copy, Debug)]
 enum RotationStep {
-    /// The periodic task of the leader does what is due.
+    /// The leader runs its periodic key maintenance.
     MaintenanceThread,
-    /// Two nodes both act as the leader. Both do what is due according to the state before either
-    /// change.
+    /// Two nodes both believe they are the leader and run maintenance on the same state.
     TwoMaintenanceActors,
-    /// An operator asks for a rotation without force.
+    /// An operator requests a rotation without `force`.
     Operator,
 }
 
@@ -66,7 +63,7 @@ fn acts() -> impl Strategy<Value = Vec<(u64, RotationStep)>> {
 struct KeyringCluster {
     state: State,
     now: Timestamp,
-    /// Every keyring, with the time from which on it holds.
+    /// Each version of the keyring and the time it took effect.
     history: Vec<(Timestamp, Arc<Keyring>)>,
     rotations: u64,
 }
@@ -166,7 +163,7 @@ impl KeyringCluster {
         }
     }
 
-    /// The keyring at this time; `None` before the cluster formed.
+    /// Returns the keyring in effect at `at`, or `None` if the cluster had not formed yet.
     fn keyring_at(&self, at: u64) -> Option<&Keyring> {
         self.history
             .iter()
@@ -176,7 +173,7 @@ impl KeyringCluster {
     }
 }
 
-/// When a verifier first fetches the keys, and how old the keys are that it then gets.
+/// A verifier that fetches keys daily, starting at `phase_ms`. Each response is `lag_ms` old.
 #[derive(Clone, Copy, Debug)]
 struct KeyFetch {
     phase_ms: u64,
@@ -184,7 +181,7 @@ struct KeyFetch {
 }
 
 impl KeyFetch {
-    /// Whether the verifier has the key at this time. Before its first fetch it is not asked.
+    /// Returns whether the verifier has the key at `at`. Always true before its first fetch.
     fn knows(&self, cluster: &KeyringCluster, start: u64, kid: &str, at: u64) -> bool {
         let first = start + self.phase_ms;
         let Some(since) = at.checked_sub(first) else {
@@ -218,7 +215,7 @@ proptest! {
             cluster.act(act);
         }
         let verifiers: Vec<KeyFetch> = verifiers.into_iter().map(|(phase_ms, lag_ms)| KeyFetch { phase_ms: phase_ms + CACHED_MS + 2 * SECOND, lag_ms }).collect();
-        // At every change of the keyring, right after it, and at random times after some of them.
+        // Mint JWTs at each keyring change, just after it, and at random later times.
         let changes: Vec<u64> = cluster.history.iter().map(|(at, _)| at.0).collect();
         let edges = changes.iter().flat_map(|at| [(*at, 0), (*at + 1_999, 1_999), (*at + 1_999, 2_000)]);
         let anywhere = instants.iter().map(|(pick, after, lag)| (pick.get(&changes) + after, *lag));
@@ -231,7 +228,8 @@ proptest! {
                 }
                 let now = cluster.keyring_at(presented).expect("the cluster has formed");
                 prop_assert!(now.published().any(|key| key.kid == kid), "{kid} was taken from the JWKS too early, by {presented}");
-                // The row itself allows no earlier moment, however late the periodic task was.
+                // Check the scheduled time too, because late maintenance could hide an early
+                // deadline.
                 let row = cluster.history.iter().rev().find_map(|(_, keyring)| keyring.get(&kid)).expect("it was on the keyring");
                 prop_assert!(row.unpublished_at.is_none_or(|at| at.0 > presented), "{row:?} at {presented}");
             }

@@ -1,6 +1,5 @@
-//! Checks the rules of ARCHITECTURE.md that Cargo cannot check: which modules may use a package,
-//! that modules have no circular dependencies, that `curfew-model` is pure, and that no function is
-//! called `of`.
+//! Enforces the rules in ARCHITECTURE.md that Cargo cannot: which modules may use a package, no
+//! dependency cycles between modules, a pure `curfew-model`, and naming conventions.
 //!
 //! The checks search the source code without parsing it, and ignore comments.
 
@@ -8,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// The folders with the code of the crates, relative to `node/`.
+/// Source directories, relative to `node/`.
 const CRATES: &[&str] = &[
     "model/src",
     "state/src",
@@ -30,8 +29,8 @@ const CRATES: &[&str] = &[
     "../verifier/src",
 ];
 
-/// A package, or a part of one, that only some modules of a crate may use. Packages that a crate
-/// does not depend on are not listed: Cargo refuses them.
+/// Restricted dependencies as (crate, package, allowed modules). Cargo already rejects packages
+/// that a crate does not depend on.
 const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("model/src", "bincode", &["codec"]),
     ("crypto/src", "jsonwebtoken", &["tokens"]),
@@ -63,7 +62,7 @@ const PACKAGES: &[(&str, &str, &[&str])] = &[
     ("../verifier/src", "tower", &["middleware"]),
 ];
 
-/// Functions that wait. Only these modules call them, so that a test can replace the clock.
+/// Only [`TIMER_MODULES`] may use these APIs, so that tests can replace the clock.
 const WAITS: &[&str] = &[
     "tokio::time",
     "std::thread::sleep",
@@ -73,7 +72,7 @@ const WAITS: &[&str] = &[
 ];
 const WAITING: &[(&str, &str)] = &[("platform/src", "clock"), ("../verifier/src", "client")];
 
-/// What `curfew-model` and `curfew-state` must not use: their results follow from their arguments alone.
+/// APIs that `curfew-model` and `curfew-state` must not use, because they must be deterministic.
 const OUTSIDE: &[&str] = &[
     "std::time",
     "std::fs",
@@ -84,7 +83,6 @@ const OUTSIDE: &[&str] = &[
     "aws_lc_rs::rand",
 ];
 
-/// The folders whose own files may have circular dependencies.
 const TANGLED: &[&str] = &[
     "backup/src/",
     "telemetry/src/",
@@ -92,7 +90,6 @@ const TANGLED: &[&str] = &[
     "state/src/",
 ];
 
-/// The modules that only tests compile.
 const TEST_MODULES: &[&str] = &["tests", "wycheproof"];
 
 #[test]
@@ -121,7 +118,8 @@ fn only_the_clocks_wait() {
     }
 }
 
-/// The commands read JSON as the types of `curfew_http::types`, so a renamed member does not compile.
+/// The CLI must deserialize into `curfew_http::types`, so that renaming a field causes a compile
+/// error.
 #[test]
 fn commands_do_not_index_json_by_string() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
@@ -179,7 +177,8 @@ fn core_is_pure() {
     }
 }
 
-/// The simulator replaces the module `machine`. It could not repeat what a real socket or thread does.
+/// The simulator replaces the `machine` module. Real sockets or threads elsewhere would make runs
+/// nondeterministic.
 #[test]
 fn consensus_reaches_its_machine_through_one_module() {
     for real in ["tokio::net", "tokio::task::spawn_blocking", "rustix"] {
@@ -224,7 +223,7 @@ fn only_the_service_writes_sessions() {
         for krate in ["http/src", "redis/src"] {
             assert!(users(krate).is_empty(), "{krate} proposes {command}");
         }
-        // The service has the session's actor propose a change, so that changes take turns.
+        // Patches go through the session's actor, which serializes them.
         let users = users("service/src");
         let is_writer = |module: &String| (module == "actors") == (command == "Patch");
         assert!(
@@ -265,7 +264,8 @@ fn crates_and_folders_stay_small() {
     assert!(folders.is_empty(), "too many files: {folders:?}");
 }
 
-/// Operators know these crates by other names, in `log.level` and in their log lines.
+/// These crates' published log targets differ from their module paths, and `log.level` settings
+/// depend on them.
 #[test]
 fn log_lines_name_their_released_targets() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -408,21 +408,21 @@ fn planted_mistakes_are_found() {
     ]));
 }
 
-/// Every member with an encrypted type in the records of the state, by file.
+/// Every encrypted field in the state's records, as `file: field`.
 const ENCRYPTED_MEMBERS: &[&str] = &[
-    // `State::encrypted` finds these.
+    // Covered by `State::encrypted_values`.
     "ca.rs: key",
     "keyring.rs: wrapped",
     "outcomes.rs: sealed",
     "sessions.rs: name",
     "webhook.rs: sealed",
     "webhook.rs: values",
-    // This one is only in log entries, on its way into `outcomes.rs`.
+    // Appears only in log entries. It is stored as part of an outcome.
     "idempotency.rs: sealed",
 ];
 
-/// The compiler keeps a new kind of encrypted value on the list. This test finds the way around it: a
-/// new member with a value of a known kind, in a place where no walk looks.
+/// The compiler catches a new kind of encrypted value, but not a new field of an existing kind that
+/// the rewrap scan never visits.
 #[test]
 fn every_encrypted_member_is_walked() {
     let mut found = Vec::new();
@@ -443,7 +443,7 @@ fn every_encrypted_member_is_walked() {
     );
 }
 
-/// The name of the member or variant that a line declares, if its type is an encrypted one.
+/// Returns the field or variant declared on `line` if its type is encrypted.
 fn encrypted_member(line: &str) -> Option<&str> {
     let line = line.trim().strip_suffix(',')?;
     let (name, type_name) = line.split_once(": ").or(line.split_once(" => "))?;
@@ -453,17 +453,14 @@ fn encrypted_member(line: &str) -> Option<&str> {
     name.rsplit(' ').next().filter(|_| is_encrypted)
 }
 
-/// A source file.
 struct File {
-    /// Its module, as the path from the root of the crate.
+    /// The module path, relative to the crate root.
     module: Vec<String>,
-    /// All paths in its code.
     all: Vec<NamedPath>,
-    /// Those outside its tests.
     product: Vec<NamedPath>,
 }
 
-/// A path in the code, and the name that it has in the file.
+/// A path that a source file refers to. `name` is its alias or last segment.
 struct NamedPath {
     path: String,
     name: String,
@@ -473,7 +470,6 @@ struct NamedPath {
 static FILES: LazyLock<BTreeMap<&str, Vec<File>>> =
     LazyLock::new(|| CRATES.iter().map(|krate| (*krate, read(krate))).collect());
 
-/// Reads all files of a crate.
 fn read(krate: &str) -> Vec<File> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(krate);
     let files = rust_files(&root).into_iter().map(|path| {
@@ -498,7 +494,7 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 impl File {
-    /// `name` is relative to the root of the crate.
+    /// `name` is relative to the crate root.
     fn parse(name: &str, text: &str) -> Self {
         let name = name.trim_end_matches(".rs");
         let name = name.strip_suffix("/mod").unwrap_or(name);
@@ -524,7 +520,7 @@ impl File {
     }
 }
 
-/// The paths in `code`, with each name in a braced group expanded to a separate path.
+/// Returns the paths in `code`, expanding braced groups.
 fn paths_in(code: &str) -> Vec<NamedPath> {
     let mut found = Vec::new();
     let mut rest = code;
@@ -551,7 +547,7 @@ fn is_name(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// Reads the path at the beginning of `text`, and returns what follows it.
+/// Parses the path at the start of `text` into `paths` and returns the remaining text.
 fn read_path<'a>(text: &'a str, above: &str, found: &mut Vec<NamedPath>) -> &'a str {
     if let Some(mut rest) = text.strip_prefix('{') {
         loop {
@@ -583,7 +579,7 @@ fn read_path<'a>(text: &'a str, above: &str, found: &mut Vec<NamedPath>) -> &'a 
     rest
 }
 
-/// The top-level modules of a crate that use `package`.
+/// Returns the top-level modules that use `package`.
 fn users_of(files: &[File], package: &str, paths: fn(&File) -> &[NamedPath]) -> BTreeSet<String> {
     let uses = |named: &NamedPath| {
         let below = named.path.strip_prefix(package);
@@ -594,8 +590,8 @@ fn users_of(files: &[File], package: &str, paths: fn(&File) -> &[NamedPath]) -> 
     users.map(module).collect()
 }
 
-/// The modules in a circular dependency, and the modules that depend on them. Each has the modules
-/// that it uses. Only modules in the same folder are compared.
+/// Returns the modules that are in or depend on a cycle, each with its dependencies. Only sibling
+/// modules are compared.
 fn circles(files: &[File]) -> BTreeMap<String, BTreeSet<String>> {
     let modules: BTreeMap<&[String], &File> =
         files.iter().map(|file| (&file.module[..], file)).collect();
@@ -608,7 +604,7 @@ fn circles(files: &[File]) -> BTreeMap<String, BTreeSet<String>> {
             let shared = file.module.iter().zip(&used);
             let shared = shared.take_while(|(one, other)| one == other).count();
             let folder = file.module[..shared].join("/");
-            // The root module has what all modules share, and exports their names.
+            // Skip the crate root, which holds shared items and re-exports.
             let at_root = file.module.is_empty() || used.is_empty();
             if at_root {
                 continue;
@@ -623,7 +619,7 @@ fn circles(files: &[File]) -> BTreeMap<String, BTreeSet<String>> {
             }
         }
     }
-    // Remove those that use no other, again and again. A circle stays.
+    // Repeatedly remove modules with no remaining dependencies. Whatever is left leads to a cycle.
     while let Some(done) = uses
         .iter()
         .find(|(_, used)| !used.iter().any(|it| uses.contains_key(it)))
@@ -634,7 +630,7 @@ fn circles(files: &[File]) -> BTreeMap<String, BTreeSet<String>> {
     uses
 }
 
-/// The module in which the item at `path` is defined, if it belongs to the crate.
+/// Returns the module that defines the item at `path`, or `None` if it is in another crate.
 fn resolve(
     from: &[String],
     path: &str,

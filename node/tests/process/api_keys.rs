@@ -1,11 +1,11 @@
-//! `curfew api-keys` with a real node, when the new key cannot be saved.
+//! Tests how `curfew api-keys` handles a failure to save the new key.
 
 use crate::node::{CommandExt as _, curfew, curfew_after, serve};
 use std::path::Path;
 use std::process::{Command, Output};
 use test_support::ServeProcess;
 
-/// After this, a process cannot write to any file.
+/// Shell commands that make all file writes fail.
 const WRITES_NO_FILE: &str = "trap '' XFSZ && ulimit -f 0";
 
 fn api_keys(node: &ServeProcess, folder: &Path, mut command: Command, args: &[&str]) -> Output {

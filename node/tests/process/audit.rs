@@ -1,4 +1,4 @@
-//! `curfew audit` with a real node.
+//! Tests `curfew audit` against a running node.
 
 use crate::node::{CommandExt as _, curfew, serve};
 use std::path::Path;
@@ -19,7 +19,7 @@ impl Shell<'_> {
             .run()
     }
 
-    /// What a command prints when it succeeds.
+    /// Asserts that the command succeeds and returns its stdout.
     #[track_caller]
     fn print(&self, args: &[&str]) -> String {
         let output = self.run(args);
@@ -31,7 +31,7 @@ impl Shell<'_> {
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// The error of a command that must fail with exit code 1.
+    /// Asserts that the command exits with status 1 and returns its stderr.
     #[track_caller]
     fn fail(&self, args: &[&str]) -> String {
         let output = self.run(args);
@@ -44,7 +44,7 @@ impl Shell<'_> {
         String::from_utf8(output.stderr).expect("text")
     }
 
-    /// Waits until the list of the newest entries contains `text`.
+    /// Waits until a recent audit entry contains `text`.
     fn wait_for_entry(&self, text: &str) {
         wait_until(&format!("the audit log has {text:?}"), || {
             self.print(&["audit", "list"]).contains(text)

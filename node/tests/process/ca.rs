@@ -1,5 +1,5 @@
-//! The cluster's CA: strict clients, replacing the CA, and how it is affected by a restart, a
-//! secret rotation, a compromise, and a restore.
+//! Tests the cluster's CA with strict clients and across CA rotation, restart, secret rotation,
+//! compromise, and restore.
 
 use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, text};
 use crate::tls::handshake;
@@ -21,10 +21,11 @@ use test_support::{Process, free_address, wait_until};
 const OLD: &str = "the-old-cluster-secret-of-these-tests";
 const NEW: &str = "the-new-cluster-secret-of-these-tests";
 const ROOT: &str = "the-root-api-key-of-these-tests-0123";
-/// The last lines of the banner have these words.
+/// Text near the end of the startup banner.
 const READY: &str = "root API key";
 
-/// A node that keeps its ports through a restart. Commands get its settings, and no flags.
+/// A node whose ports stay the same across restarts. Commands find it through environment
+/// variables.
 struct Node {
     settings: Vec<(&'static str, String)>,
     data_dir: PathBuf,
@@ -65,7 +66,7 @@ impl Node {
         }
     }
 
-    /// Three nodes that form one cluster when they have started.
+    /// Configures a three-node cluster without starting it.
     fn three(home: &TestFolders) -> [Self; 3] {
         let mut nodes = ["1", "2", "3"].map(|name| Self::new(home, name));
         let peers: Vec<_> = (1..)
@@ -94,7 +95,6 @@ impl Node {
         self.process = Some(Process::spawn(&mut self.command(&["serve"])));
     }
 
-    /// Waits until the banner contains this text.
     fn printed(&self, text: &str) {
         self.process
             .as_ref()
@@ -102,7 +102,6 @@ impl Node {
             .wait_for_stdout(text);
     }
 
-    /// Waits until the log contains this text.
     fn logged(&self, text: &str) {
         self.process
             .as_ref()
@@ -110,7 +109,7 @@ impl Node {
             .wait_for_stderr(text);
     }
 
-    /// Starts the node, or starts it again.
+    /// Starts or restarts the node.
     fn start(&mut self) {
         self.spawn();
         self.printed(READY);
@@ -135,12 +134,12 @@ impl Node {
         self.run(&["ca", "show", "--pem"])
     }
 
-    /// The response of `api` to a client that trusts only this CA.
+    /// Sends a GET request to the API listener, trusting only `ca`.
     fn get(&self, ca: &str, path: &str) -> io::Result<HttpResponse> {
         get(self.api, ca, path)
     }
 
-    /// Waits until a client with this CA connects, and the data directory has the CA.
+    /// Waits until a client that trusts `ca` can connect and `ca.pem` contains it.
     fn shows(&self, ca: &str) {
         wait_until("the node shows a certificate of the CA", || {
             let kept = fs::read_to_string(self.data_dir.join("ca.pem")).ok()?;
@@ -148,7 +147,7 @@ impl Node {
         });
     }
 
-    /// Waits until a client with this CA refuses the certificate.
+    /// Waits until a client that trusts `ca` rejects the node's certificate.
     fn drops(&self, ca: &str) {
         wait_until("the CA is out of the chain", || {
             let error = self.get(ca, "/livez").err()?;
@@ -156,7 +155,7 @@ impl Node {
         });
     }
 
-    /// Waits until the certificate of the node is from the CA that signs.
+    /// Waits until the node presents a certificate issued by the current signing CA.
     fn follows_the_signer(&self) {
         let list: Value = serde_json::from_str(&self.run(&["ca", "show", "--json"])).expect("JSON");
         let name = list["cas"][0]["name"].as_str().expect("a name");
@@ -177,13 +176,13 @@ const CLIENTS: [&str; 5] = ["curl", "redis-cli", "openssl", "node", "python3"];
 const NODE_CLIENT: &str = "const [port, file] = process.argv.slice(1);
 const socket = require('node:tls').connect({host: '127.0.0.1', port, ca: require('node:fs').readFileSync(file)}, () => socket.end());";
 
-/// Python 3.13 sets this flag by itself.
+/// `VERIFY_X509_STRICT` is the default since Python 3.13.
 const PYTHON_CLIENT: &str = "import socket, ssl, sys
 context = ssl.create_default_context(cafile=sys.argv[2])
 context.verify_flags |= ssl.VERIFY_X509_STRICT
 context.wrap_socket(socket.create_connection(('127.0.0.1', int(sys.argv[1]))), server_hostname='localhost').close()";
 
-/// Runs every client with this CA, and checks that all connect or that all refuse.
+/// Runs every client with `ca` and asserts that they all connect or all reject the certificate.
 #[track_caller]
 fn assert_clients(home: &TestFolders, node: &Node, ca: &str, connect: bool) {
     let file = home.path("trusted.pem");
@@ -318,7 +317,7 @@ fn verifier_beside_the_node_needs_no_flag() {
         .expect(200, "");
 }
 
-/// Publishes a key for as long as the tests run. Returns the URL.
+/// Serves the key as a JWKS until the test process exits, and returns the URL.
 fn publish(key: &Ed25519KeyPair) -> String {
     let x = URL_SAFE_NO_PAD.encode(key.public_key());
     let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": x}]});
@@ -410,7 +409,7 @@ fn last_certificate_is_shown_while_the_node_loads() {
     node.start();
     let ca = node.ca();
     node.kill();
-    // The node waits for a writer of this pipe before it can open its store.
+    // Replace the store header with a FIFO, so that startup blocks.
     let header = node.data_dir.join("FORMAT");
     fs::remove_file(&header).expect("removed");
     Command::new("mkfifo").arg(&header).printed(true);
@@ -420,7 +419,7 @@ fn last_certificate_is_shown_while_the_node_loads() {
     assert_eq!((live.status, ready.status), (200, 503));
 }
 
-/// Makes new connections to these nodes with each CA, before, during and after `step`. All must work.
+/// Asserts that new connections to each node succeed with each CA before, during, and after `step`.
 fn under_requests(nodes: &[SocketAddr], cas: &[&str], step: impl FnOnce()) {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {

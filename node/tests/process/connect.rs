@@ -1,4 +1,5 @@
-//! An application is connected with the lines that `curfew applications add` prints.
+//! Tests connecting an application with the environment variables that `curfew applications add`
+//! prints.
 
 use crate::node::{ApiClient, CommandExt as _, curfew};
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use test_support::http::HttpConnection;
 use test_support::redis::RedisClient;
 use test_support::{Process, ServeProcess, free_address, wait_until};
 
-/// A command with the ports that the system chooses for Redis clients.
+/// Builds a command that runs in `dir` and listens on OS-assigned ports.
 fn curfew_in(folder: &Path) -> Command {
     let mut command = curfew();
     command
@@ -32,7 +33,6 @@ fn variables(lines: &str) -> BTreeMap<&str, &str> {
     pairs.map(|pair| pair.expect("only variables")).collect()
 }
 
-/// A running process, and its banner.
 struct Started {
     _process: Process,
     banner: String,
@@ -47,7 +47,7 @@ impl Started {
         }
     }
 
-    /// The address of a listener in the banner.
+    /// Returns a listener's address from the startup banner.
     fn listener(&self, name: &str) -> Option<&str> {
         let mut rows = self.banner.lines().map(str::split_whitespace);
         rows.find_map(|mut words| (words.next()? == name).then(|| words.next())?)
@@ -84,7 +84,7 @@ fn joined_node_inherits_and_keeps_redis() {
     let admin = first.listener("admin").expect("it is on");
     let ask = |line: &str| run(curfew().env("CURFEW_ADMIN_URL", admin), line);
     let [invitation, _] = ask("cluster invite");
-    // The Sentinel takes the IP address of `redis`, at which no other test has its port.
+    // Sentinel binds to the Redis listener's IP address, so use one that no other test uses.
     let peer = free_address().to_string();
     let second_node = |line: &str| {
         let mut command = curfew();

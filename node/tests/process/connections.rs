@@ -1,4 +1,4 @@
-//! Idle, slow, and waiting clients do not exhaust the resources of a node.
+//! Tests that idle, slow, and blocked clients cannot exhaust a node's resources.
 
 use crate::node::{ApiClient, TestFolders, curfew, curfew_after, serve};
 use curfew_consensus::raft::CONFIRMS_MAX;
@@ -8,7 +8,6 @@ use std::net::{SocketAddr, TcpStream};
 use test_support::http::{HttpConnection, encode, send_raw};
 use test_support::{ServeProcess, connect, wait_until};
 
-/// How many open files the node may have.
 const FILES: usize = 256;
 
 #[test]
@@ -20,8 +19,7 @@ fn idle_connections_leave_room_for_clients() {
     );
     let mut kept = HttpConnection::open(node.api);
     kept.get("/livez");
-    // Connections that do not fit wait in the kernel. So `connect` returns without waiting for the
-    // node.
+    // Excess connections queue in the kernel's backlog, so `connect` does not block.
     let idle: Vec<TcpStream> = [node.api, node.admin, node.peer]
         .into_iter()
         .flat_map(|to| (0..FILES / 2).map_while(move |_| TcpStream::connect(to).ok()))
@@ -37,7 +35,7 @@ fn idle_connections_leave_room_for_clients() {
     assert!(node.exit_status().is_none() && node.terminate().success());
 }
 
-/// A request that arrives too slowly loses its connection, and does not block other clients.
+/// A slow request is disconnected and does not block other clients.
 #[test]
 fn unfinished_request_times_out() {
     let home = TestFolders::new();
@@ -47,7 +45,7 @@ fn unfinished_request_times_out() {
         node.root_key()
     );
     let half = format!("{head}Content-Length: 100\r\n\r\n{{\"user_id\":");
-    // The node receives the half request while it still handles the request before it.
+    // The partial request arrives while the node is still handling the previous one.
     let after_another = format!("{head}Content-Length: 17\r\n\r\n{{\"user_id\":\"a-b\"}}{half}");
     let sockets = ["GET /livez HTTP/1.1\r\nHost: x\r\n", &half, &after_another]
         .map(|request| send_and_keep_open(node.api, request.as_bytes()));
@@ -73,8 +71,8 @@ fn unfinished_request_times_out() {
 #[test]
 fn too_many_confirmations_are_refused_before_the_write() {
     let home = TestFolders::new();
-    // A node that has run for less than `max_staleness_ms` confirms only when that time has passed,
-    // which keeps all confirmations waiting.
+    // A node confirms nothing until it has been up for `max_staleness_ms`, so these requests all
+    // block.
     let node = ServeProcess::start(
         curfew().env("CURFEW__POLICY__MAX_STALENESS_MS", "30000"),
         &home.path("data"),

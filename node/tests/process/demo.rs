@@ -1,4 +1,4 @@
-//! `curfew demo`: two devices, one logout, and a complete cleanup.
+//! Tests `curfew demo`: logging out across two devices, and cleaning up on exit.
 
 use crate::node::BINARY;
 use rustix::process::Signal;
@@ -30,7 +30,7 @@ impl Window {
         }
     }
 
-    /// Repeats the request after a 503, which the demo returns while its nodes elect a leader.
+    /// Retries on 503, which the demo returns during leader election.
     fn send(&self, method: &str, path: &str, body: &str) -> HttpResponse {
         let headers = [
             ("Host", self.host.as_str()),

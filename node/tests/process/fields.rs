@@ -1,5 +1,4 @@
-//! Commands report when Curfew cannot identify the user of stored sessions, and point to the
-//! setting.
+//! Tests that the CLI reports stored sessions with no identifiable user and suggests a fix.
 
 use crate::node::{ApiClient, CommandExt as _, curfew, serve};
 use base64::Engine as _;
@@ -59,7 +58,7 @@ fn commands_lead_from_unseen_users_to_a_logout() {
 
     let account = json!({"key": STANDARD.encode("account:1"), "value": STANDARD.encode(r#"{"userId":"bob"}"#)});
     import(account);
-    // The revoked session counts until the leader has written its end.
+    // The revoked session is still counted until the leader finalizes it.
     wait_until("only the record counts", || {
         run("cluster status").contains("the policy will expire 1 session")
     });

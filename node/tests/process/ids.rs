@@ -1,9 +1,8 @@
-//! User-chosen strings pass unchanged from a command to a real node.
+//! Tests that the CLI passes user-chosen identifiers to the node unchanged.
 
 use crate::node::{CommandExt as _, curfew, serve};
 use serde_json::{Value, json};
 
-/// Each of these means something in a URL.
 const TEXTS: [&str; 10] = [
     ".",
     "..",

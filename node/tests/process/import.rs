@@ -1,4 +1,4 @@
-//! `curfew import` from real processes of `redis-server`: alone, as a Cluster, and with Sentinels.
+//! Tests `curfew import` against real `redis-server` processes: standalone, Cluster, and Sentinel.
 
 use crate::node::{CommandExt as _, curfew};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -22,7 +22,7 @@ fn cluster_is_followed_through_migration_and_failover() {
         assert!(stored.contains(&"OK".to_owned()), "{stored:?}");
     }
 
-    // A session is with a master that has no slot yet. The address is that of a replica.
+    // Migrate one session to a master that owns no slots yet, then import via a replica's address.
     let moving = first.ask("RANDOMKEY");
     let slot = first.ask(&format!("CLUSTER KEYSLOT {moving}"));
     let [from, to] = [first, added].map(|it| it.ask("CLUSTER MYID"));
@@ -34,12 +34,12 @@ fn cluster_is_followed_through_migration_and_failover() {
     ));
     assert_eq!(site.import(&replica.url(), &[])["stored"], 60);
 
-    // A run from another address sees a logout between the runs.
+    // A second import, through a different node, detects a logout since the first.
     let key = second.ask("RANDOMKEY");
     second.ask(&format!("DEL {key}"));
     assert_eq!(site.import(&first.url(), &[])["removed"], 1);
 
-    // While the import follows, the slot arrives, and a master dies.
+    // While `--follow` is running, finish the slot migration and kill a master.
     let _import = site.follow(&second.url());
     site.log_out(second, &second.ask("RANDOMKEY"));
     for master in [added, first] {
@@ -114,7 +114,7 @@ fn second_run_sees_logouts_and_guards_masses() {
     let counts = site.import(&redis.url(), &[]);
     assert_eq!([&counts["removed"], &counts["ended_here"]], [1, 1]);
 
-    // Another database is another source.
+    // Each Redis database is a separate source.
     let counts = site.import(&format!("{}/1", redis.url()), &["--anew"]);
     assert_eq!([&counts["removed"], &counts["not_checked"]], [0, 108]);
 
@@ -177,7 +177,7 @@ fn second_interrupt_ends_an_import_that_waits() {
     wait_until("the session arrives", || site.sessions.ask("DBSIZE") == "1");
     redis.ask("SHUTDOWN NOSAVE");
 
-    // The import notes that it tries again, and then the first signal.
+    // Interrupt once the import is retrying, and again once it acknowledges the first signal.
     for note in ["trying again", "stop after this pass"] {
         import.wait_for_stderr(note);
         import.signal(Signal::INT);
@@ -208,7 +208,7 @@ fn missing_right_is_named() {
     assert_eq!(site.sessions.ask("HGET sess:hash a"), "b");
 }
 
-/// The certificate has only the host of the address, and the nodes announce IP addresses.
+/// The certificate covers only the URL's host name, although the nodes announce IP addresses.
 #[test]
 fn cluster_with_tls_gets_the_client_certificate() {
     let Some(site) = Site::start() else { return };
@@ -259,15 +259,14 @@ fn earlier_release_gets_no_new_members() {
     assert_eq!(counts["stored"], 1);
 }
 
-/// A node with the application `shop`, and the directory in which all programs run.
+/// A node with the application `shop`, and a working directory for all processes.
 struct Site {
     node: ServeProcess,
-    /// The `redis` listener of the node.
+    /// The node's Redis-compatible endpoint.
     sessions: Server,
     dir: tempfile::TempDir,
 }
 
-/// A server that speaks the protocol of Redis.
 struct Server {
     at: SocketAddr,
     password: Option<String>,
@@ -327,7 +326,7 @@ impl Site {
         }
     }
 
-    /// A Redis Cluster whose first two nodes share the slots.
+    /// Starts a Redis Cluster whose first two nodes own all the slots.
     fn cluster<const N: usize>(&self, tls: &str) -> [Server; N] {
         let mut meet = String::new();
         let nodes: [_; N] = std::array::from_fn(|n| {
@@ -383,7 +382,7 @@ impl Site {
         command
     }
 
-    /// Whether an import succeeds, its counts, and its standard error.
+    /// Runs an import and returns whether it succeeded, its counts, and its stderr.
     fn run(&self, url: &str, flags: &[&str]) -> (bool, Value, String) {
         let output = self.command(url, flags).run();
         let counts = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -411,7 +410,7 @@ impl Site {
         Process::spawn(&mut self.command(url, &["--follow"]))
     }
 
-    /// Deletes a key at the Redis, and waits until its session has ended here.
+    /// Deletes a key in Redis and waits until Curfew ends its session.
     #[track_caller]
     fn log_out(&self, redis: &Server, key: &str) {
         assert_eq!(redis.ask(&format!("DEL {key}")), "1");
@@ -426,7 +425,7 @@ impl Server {
         format!("redis://{}", self.at)
     }
 
-    /// Returns the words of the reply, which is empty if the server closes the connection.
+    /// Returns the reply as text, or an empty string if the server closes the connection.
     fn ask(&self, command: &str) -> String {
         let words: Vec<_> = command.split(' ').collect();
         match &self.password {
@@ -485,7 +484,7 @@ fn write_certificates(dir: &Path) {
     }
 }
 
-/// Knows only the route of the import, and refuses the members of later releases.
+/// Mimics an older release, which has only the import route and rejects newer fields.
 fn answer_as_earlier_release(mut stream: TcpStream) {
     let mut reader = BufReader::new(&stream);
     let lines = reader.by_ref().lines().map_while(Result::ok);

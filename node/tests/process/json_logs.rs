@@ -1,11 +1,11 @@
-//! If logs are JSON, a process that cannot start reports that in JSON too.
+//! Tests that startup failures respect the JSON log format.
 
 use crate::node::{CommandExt as _, curfew_after};
 
 #[test]
 fn panic_before_the_start_is_json() {
     let dir = tempfile::tempdir().expect("a directory");
-    // These are too few open files to start the async runtime.
+    // This file descriptor limit is too low to start the async runtime.
     let ended = curfew_after("ulimit -n 8")
         .args(["serve", "--data-dir"])
         .arg(dir.path())

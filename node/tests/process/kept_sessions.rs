@@ -1,11 +1,5 @@
-//! A restore that keeps sessions: an export of the revocations says which ones have ended after the
-//! backup.
-//!
-//! 1. An export begins. Sessions start, and a backup is made.
-//! 2. More than 1,000 sessions and some API keys end after the backup, in every way. The export is
-//!    killed and continued.
-//! 3. The node is killed. Exports that do not fit are refused.
-//! 4. The new cluster accepts nothing that has ended, and everything else.
+//! Tests a restore that keeps sessions, using a revocation export to exclude those revoked after
+//! the backup.
 
 use crate::node::{ApiClient, TestFolders, curfew, run_curfew, text};
 use serde_json::{Value, json};
@@ -13,11 +7,10 @@ use std::fs;
 use std::path::Path;
 use test_support::{Process, ServeProcess, concurrently, wait_until};
 
-/// How many users lose a session one by one, and how many by a revocation of the user.
+/// Number of sessions to revoke individually.
 const SINGLE: usize = 900;
 const USERS: usize = 50;
 
-/// A session: its id and its token.
 struct KeptSession {
     id: String,
     token: String,
@@ -86,7 +79,7 @@ fn export_ends_what_ended_after_the_backup() {
     };
     let (shop, leaked, rotated) = (key("shop"), key("leaked"), key("rotated"));
 
-    // 1
+    // Create sessions, start the export, and take a backup.
     run(&[
         "policy",
         "set",
@@ -111,11 +104,11 @@ fn export_ends_what_ended_after_the_backup() {
     assert!(said.starts_with("writing what ends after"), "{said}");
     run(&["backup", "--out", text(&backup)]);
 
-    // 2
+    // Revoke sessions and API keys in every possible way, interrupting the export partway.
     concurrently(SINGLE / 2, |nth| {
         revoke(&root, &json!({ "session_id": single[nth].id }), 1)
     });
-    // Otherwise the last line could have all revocations, and the file without it would have no gap.
+    // Spread the revocations over several lines, so that removing one line leaves a gap.
     wait_until("the export has a revocation", || {
         let written = fs::read_to_string(&export).ok();
         written.filter(|it| it.contains("single-") && it.ends_with('\n'))
@@ -163,7 +156,7 @@ fn export_ends_what_ended_after_the_backup() {
     );
     drop(node);
 
-    // 3
+    // Incomplete or corrupt exports are rejected.
     let new = home.path("new");
     let restore = |export: &Path, more: &[&str], succeeds: bool| {
         let args = [
@@ -218,13 +211,13 @@ fn export_ends_what_ended_after_the_backup() {
     let said = restore(&export, &config, false);
     assert!(said.contains("add --yes") && !new.exists(), "{said}");
     let said = restore(&export, &[&config[..], &["--yes"]].concat(), true);
-    // The remaining sessions: 20, and the one that the revocation excepted.
+    // The 20 survivors plus the exempt session.
     assert!(
         said.contains("that stay active: 21\n") && said.contains("replaced since: 2"),
         "{said}"
     );
 
-    // 4
+    // The restored cluster rejects exactly the revoked credentials.
     let node = ServeProcess::start(
         curfew().env("CURFEW__CLUSTER__SECRET_FILE", &secret_file),
         &new,

@@ -1,4 +1,4 @@
-//! The `curfew` binary: commands, nodes, and API requests to them.
+//! Helpers for running the `curfew` binary and sending API requests.
 
 use serde_json::{Value, json};
 use std::fs::{self, Permissions};
@@ -13,7 +13,7 @@ use test_support::{ServeProcess, clean_command, free_address, wait_until};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_curfew");
 
-/// With these timers, a busy machine causes neither elections nor stale nodes.
+/// Timeouts long enough that a busy machine doesn't cause elections or stale nodes.
 const RELAXED_TIMERS: [(&str, &str); 5] = [
     ("CURFEW__RAFT__HEARTBEAT_MS", "250"),
     ("CURFEW__RAFT__ELECTION_MIN_MS", "2000"),
@@ -22,7 +22,7 @@ const RELAXED_TIMERS: [(&str, &str); 5] = [
     ("CURFEW__POLICY__MAX_STALENESS_MS", "10000"),
 ];
 
-/// The binary, with the default settings of these tests.
+/// Builds a `curfew` command with the default test settings.
 pub(crate) fn curfew() -> Command {
     with_test_settings(BINARY)
 }
@@ -34,7 +34,7 @@ pub(crate) fn curfew_after(setup: &str) -> Command {
     command
 }
 
-/// Runs the binary to completion, and returns what it printed on both streams.
+/// Runs the binary to completion and returns its combined stdout and stderr.
 #[track_caller]
 pub(crate) fn run_curfew(args: &[&str], succeeds: bool) -> String {
     curfew().args(args).printed(succeeds)
@@ -65,10 +65,10 @@ pub(crate) trait CommandExt {
     /// Adds `--url` and `--admin-url` for this node.
     fn at(&mut self, node: &ServeProcess) -> &mut Self;
 
-    /// Runs the command to completion, and repeats it while the node does not apply its request.
+    /// Runs the command to completion, retrying while the node reports that it was not applied.
     fn run(&mut self) -> Output;
 
-    /// Like `run`. Asserts success or failure, and returns the output of both streams.
+    /// Like `run`, but asserts success or failure and returns the combined output.
     fn printed(&mut self, succeeds: bool) -> String;
 }
 
@@ -121,13 +121,13 @@ impl TestFolders {
     }
 }
 
-/// A node whose commands find it through its settings, as they do on an operator's machine.
+/// A node that CLI commands locate through its settings, as on an operator's machine.
 pub(crate) struct OperatedNode {
     pub(crate) node: ServeProcess,
 }
 
 impl OperatedNode {
-    /// Does not wait for the node.
+    /// Starts the node without waiting for it to be ready.
     pub(crate) fn launch(home: &TestFolders, name: &str, settings: &[(&str, &str)]) -> Self {
         let node = ServeProcess::spawn(curfew().envs(settings.iter().copied()), &home.path(name));
         Self { node }
@@ -143,7 +143,7 @@ impl OperatedNode {
         ApiClient::root(&self.node)
     }
 
-    /// Asserts the exit code, and returns what the command printed on both streams.
+    /// Asserts the exit code and returns the combined output.
     #[track_caller]
     pub(crate) fn run(&self, args: &[&str], code: i32) -> String {
         let output = curfew()
@@ -157,7 +157,7 @@ impl OperatedNode {
         printed
     }
 
-    /// The finding of `curfew doctor` with this name.
+    /// Runs `curfew doctor` and returns the finding with this name.
     pub(crate) fn finding(&self, name: &str) -> Option<Value> {
         let report: Value =
             serde_json::from_str(&self.run(&["doctor", "--json"], 0)).expect("JSON");
@@ -183,12 +183,12 @@ impl ApiClient {
         Self { to, key }
     }
 
-    /// The `api` listener, with the root key in the data directory.
+    /// Creates a client for the API listener with the root key.
     pub(crate) fn root(node: &ServeProcess) -> Self {
         Self::new(node.api, &node.root_key())
     }
 
-    /// The `admin` listener, with the root key in the data directory.
+    /// Creates a client for the admin listener with the root key.
     pub(crate) fn admin(node: &ServeProcess) -> Self {
         Self::new(node.admin, &node.root_key())
     }
@@ -223,21 +223,22 @@ impl ApiClient {
         self.send("PATCH", path, &[], body)
     }
 
-    /// The value of a metric that has no labels.
+    /// Returns the value of an unlabeled metric.
     pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         let metrics = self.get("/metrics").expect(200, "").text;
         let mut series = metrics.lines().filter_map(|line| line.split_once(' '));
         series.find(|(known, _)| *known == name)?.1.parse().ok()
     }
 
-    /// Starts a session. Returns its token and its JWT.
+    /// Creates a session and returns its token and JWT.
     pub(crate) fn start(&self, user: &str) -> [String; 2] {
         let started = self.post("/v1/sessions", &json!({ "user_id": user }));
         let started = started.expect(201, "");
         ["/session_token", "/session_jwt"].map(|pointer| started.text_of(pointer))
     }
 
-    /// Whether authentication, introspection, and forward authentication accept a credential.
+    /// Returns whether the authenticate, introspect, and forward-auth routes each accept a
+    /// credential.
     pub(crate) fn accepts(&self, credential: &str) -> [bool; 3] {
         let kind = if credential.starts_with("cft_") {
             "session_token"

@@ -1,4 +1,4 @@
-//! `curfew recover clock` with an unresponsive node.
+//! Tests `curfew recover clock` against an unresponsive node.
 
 use crate::node::curfew;
 use rustix::process::Signal;

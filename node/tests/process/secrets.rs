@@ -1,4 +1,4 @@
-//! Data encrypted with the cluster secret, across a secret rotation, a compromise, and a restore.
+//! Tests encrypted data across cluster secret rotation, compromise recovery, and restore.
 
 use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, text};
 use serde_json::{Value, json};
@@ -41,8 +41,8 @@ impl Node {
         }
     }
 
-    /// A node under the old secret, with a stored session. Also returns the token of a session that
-    /// was started with an `Idempotency-Key`.
+    /// Starts a node with the old secret and a stored session. Also returns the token of a session
+    /// created with an `Idempotency-Key`.
     fn filled(home: &TestFolders) -> (Self, Value) {
         let node = Self::start(home, "data", &[OLD]);
         assert_eq!(node.redis(&["SET", STORED, VALUE]), "+OK\r\n");
@@ -93,7 +93,7 @@ impl Node {
         self.post("/v1/sessions/authenticate", None, &body)["session_jwt"].is_string()
     }
 
-    /// Makes a backup with a passphrase, so that it opens without a cluster secret.
+    /// Creates a passphrase-protected backup, which can be opened without a cluster secret.
     fn back_up(&self, home: &TestFolders) {
         let (backup, passphrase) = (home.path("backup"), home.path("passphrase"));
         fs::write(&passphrase, "a passphrase of some length").expect("a file");
@@ -104,7 +104,7 @@ impl Node {
         );
     }
 
-    /// Writes what has ended since the backup.
+    /// Exports the revocations since the backup.
     fn export(&self, home: &TestFolders) {
         let (export, backup) = (home.path("export"), home.path("backup"));
         let files = ["--out", text(&export), "--backup", text(&backup)];
@@ -123,7 +123,7 @@ fn with_backup(home: &TestFolders, command: &[&str], name: &str, secrets: &[&str
     run.arg("--data-dir").arg(home.path(name)).printed(true)
 }
 
-/// Restores the backup with the export.
+/// Restores the backup and applies the exported revocations.
 fn restore(home: &TestFolders, name: &str, secrets: &[&str]) -> String {
     let export = home.path("export");
     let command = ["restore", "--yes", "--revocations", text(&export)];
@@ -202,7 +202,7 @@ fn kept_sessions_are_those_not_given_away() {
         assert!(!node.accepts(&shown) && node.accepts(&earlier) && node.accepts(&later));
     };
     assert_kept(&node);
-    // A request that was under way does not bring the login back.
+    // A late save must not restore the login.
     node.redis(&["SET", STORED, VALUE]);
     assert_kept(&node);
 

@@ -1,7 +1,4 @@
-//! Spans follow a write from its listener to the commit and the feed.
-//!
-//! 1. Start a session, change it and revoke it over HTTP. Store and delete one over `redis`.
-//! 2. Stop the node, and read its log.
+//! Tests that tracing spans follow a write from its listener through the commit to the feed.
 
 use crate::node::{ApiClient, curfew};
 use serde_json::{Value, json};
@@ -70,14 +67,14 @@ fn default_level_has_only_the_request_span() {
     }
 }
 
-/// The spans of a line from the outermost on, and its message.
+/// Formats a log line as `outer/inner: message`.
 fn step(line: &Value) -> String {
     let spans = line["spans"].as_array().expect("a list of spans");
     let names: Vec<_> = spans.iter().map(|span| text(&span["name"])).collect();
     format!("{}: {}", names.join("/"), text(&line["message"]))
 }
 
-/// Makes the writes, and returns the lines of the log. Checks that they show no secret and no id.
+/// Performs writes and returns the node's log, after checking that it leaks no secrets or IDs.
 fn log_of_writes(level: &str) -> Vec<Value> {
     let (dir, redis) = (tempfile::tempdir().expect("a directory"), free_address());
     let data = dir.path().join("data");
@@ -90,7 +87,7 @@ fn log_of_writes(level: &str) -> Vec<Value> {
     node.wait_for_stderr("the node is ready");
     let root = ApiClient::root(&node);
 
-    // 1
+    // Write through both HTTP and Redis.
     let started = root
         .post("/v1/sessions", &json!({ "user_id": USER }))
         .expect(201, "")
@@ -101,7 +98,7 @@ fn log_of_writes(level: &str) -> Vec<Value> {
         .expect(200, "");
     store_and_delete(redis, &root.key);
 
-    // 2
+    // Stop the node so that its log is complete.
     assert!(node.terminate().success());
     let log = node.stderr();
     let (token, jwt) = (

@@ -1,7 +1,4 @@
-//! A node responds, and can be stopped, while it is still reading its store.
-//!
-//! The store's header is a named pipe in these tests, so startup blocks until the test writes the
-//! header to it.
+//! Tests a node's behavior during startup and shutdown.
 
 use crate::node::{CommandExt as _, curfew, exit_reason, serve};
 use rustix::process::Signal;
@@ -14,7 +11,7 @@ use tempfile::TempDir;
 use test_support::http::HttpConnection;
 use test_support::{ServeProcess, free_address, wait_until};
 
-/// A store that a node can read only when the test has written its header.
+/// A store whose header is a named pipe, so startup blocks until the test writes the header.
 struct SlowStore {
     dir: TempDir,
     header: Vec<u8>,
@@ -100,7 +97,7 @@ fn failed_start_exits_with_its_reason() {
     );
 }
 
-/// systemd starts a node again after exit code 1, but not after 2.
+/// systemd restarts a node after exit code 1, but not after 2.
 #[test]
 fn port_in_use_and_wrong_settings_exit_differently() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -145,7 +142,7 @@ fn member_without_its_data_does_not_start() {
     );
 }
 
-/// The first signal begins the delay, and the second one ends it.
+/// The first signal starts the shutdown delay, and the second cuts it short.
 #[test]
 fn stopping_node_still_answers_during_its_delay() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -165,7 +162,7 @@ fn stopping_node_still_answers_during_its_delay() {
     assert!(node.terminate().success());
 }
 
-/// An earlier process has found that the data contradicts the cluster, and recorded that.
+/// Simulates a previous run having recorded that its data diverged from the cluster.
 #[test]
 fn g5_contradicting_data_is_never_served_again() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -1,5 +1,4 @@
-//! `api` and `admin` over https: certificates, clients that trust them or do not, and idle
-//! connections.
+//! Tests HTTPS on the API and admin listeners: certificates, client trust, and idle connections.
 
 use crate::node::{CommandExt as _, curfew, curfew_after};
 use curfew_verifier::{Fact, Loss, TlsFault, Verifier};
@@ -26,7 +25,7 @@ pub(crate) struct TestAuthority {
 }
 
 impl TestAuthority {
-    /// Makes a CA, and a certificate for 127.0.0.1.
+    /// Creates a CA and a certificate for 127.0.0.1.
     pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let (ca, ca_pem) = new_ca();
@@ -40,8 +39,7 @@ impl TestAuthority {
         self.dir.path().join(name)
     }
 
-    /// Issues another certificate, and replaces the files as ACME clients do: each new file is
-    /// renamed to the name of the old one.
+    /// Issues a new certificate and renames its files into place, as ACME clients do.
     pub(crate) fn issue(&self, name: &str, until_year: i32) {
         let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
         params.not_after = date_time_ymd(until_year, 1, 1);
@@ -62,7 +60,7 @@ impl TestAuthority {
         fs::rename(part, self.path(name)).expect("replaced");
     }
 
-    /// Starts a node whose `api` speaks https; `admin` does not.
+    /// Starts a node with TLS on the API listener only.
     pub(crate) fn start(&self, mut command: Command) -> ServeProcess {
         command
             .env("CURFEW__API__CERTIFICATE_FILE", self.path("server.pem"))
@@ -179,7 +177,7 @@ fn command_line_names_each_fault_of_tls() {
     }
 }
 
-/// A command on the machine of a node, with the environment of that node.
+/// Runs a command with the node's own environment variables.
 fn beside(
     home: &TestAuthority,
     node: &ServeProcess,
@@ -216,7 +214,7 @@ fn beside(
 #[test]
 fn commands_find_the_node_by_its_settings() {
     let home = TestAuthority::new();
-    // The certificate does not name the address that a command on the same machine uses.
+    // The certificate does not cover the loopback address that local commands use.
     home.issue("node-1.example.org", 2100);
     let mut command = curfew();
     command
@@ -249,7 +247,7 @@ fn commands_find_the_node_by_its_settings() {
         code == Some(1) && said.contains("does not match the one in the local node's settings"),
         "{said}"
     );
-    // A flag comes before the environment, and that before the settings.
+    // Flags override environment variables, which override the node's settings.
     let (code, said) = run(&["health"], &[("CURFEW_ADMIN_URL", other)]);
     assert!(
         code == Some(1) && said.contains(other) && said.contains("CURFEW_ADMIN_URL"),
@@ -287,7 +285,7 @@ fn new_certificate_is_used_without_a_restart() {
         ),
         "{metrics}"
     );
-    // The open connection continues.
+    // Existing connections keep working.
     HttpConnection::new(open).get("/livez").expect(200, "");
 }
 
@@ -325,7 +323,7 @@ fn verifier_follows_a_node_over_https() {
         .observer(move |fact| drop(tell.send(fact.clone())))
         .start()
         .expect("a verifier");
-    // Other facts may come first, for example that the keys are missing.
+    // Other events, such as missing keys, may arrive first.
     wait_until("the CA is named", || {
         let fact = reported.recv_timeout(DEADLINE).expect("a fact");
         matches!(
@@ -367,9 +365,9 @@ fn idle_tls_connections_give_way() {
     let home = TestAuthority::new();
     let node = home.start(curfew_after(&format!("ulimit -n {FILES}")));
     let mut first = connect(&home, node.api);
-    // The node must close idle connections. Otherwise it has no file left for the last one.
+    // The node runs out of file descriptors unless it closes idle connections.
     let _idle: Vec<_> = (0..FILES).map(|_| connect(&home, node.api)).collect();
-    // On a slow machine, the first connection times out before the node needs its file.
+    // On a slow machine, the first connection may time out before it is evicted.
     let mut received = String::new();
     let _ = first.read_to_string(&mut received);
     assert!(
@@ -411,7 +409,7 @@ fn stop_ends_tls_connections_cleanly() {
     stream.read_exact(&mut head).expect("the stream is open");
     let ends = std::thread::spawn(move || {
         let (mut streamed, mut nothing) = (String::new(), String::new());
-        // Without TLS's `close_notify`, the end of the connection would be an error here.
+        // These reads fail unless the node sends `close_notify`.
         stream.read_to_string(&mut streamed).expect("a clean end");
         idle.read_to_string(&mut nothing).expect("a clean end");
         (streamed, nothing)

@@ -1,5 +1,5 @@
-//! The compression formats that session stores use. Each function returns `None` if the data is
-//! damaged or too large when decompressed. The scan records the second case.
+//! Decompresses session data. Each function returns `None` if the input is corrupt or the output is
+//! too large, and records the latter in the `Scan`.
 
 use lz4_flex::block::{DecompressError, decompress_into, decompress_into_with_dict};
 use miniz_oxide::inflate::{self, TINFLStatus};
@@ -10,18 +10,18 @@ use crate::formats::php;
 use crate::reader::Reader;
 use crate::scan::{QUICK, Scan};
 
-/// A byte of LZ4 stands for at most this many.
 const LZ4_RATIO_MAX: usize = 255;
 
 const LZ4_BLOCK_MAX_BYTES: usize = 4 << 20;
 
-/// RFC 1950. What follows the compressed data is ignored.
+/// Decompresses zlib data (RFC 1950), ignoring trailing bytes.
 pub(crate) fn zlib(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let result = inflate::decompress_to_vec_zlib_with_limit(compressed, scan.bounds.content_bytes);
     inflated(result, scan)
 }
 
-/// RFC 1952 after the signature, as Python writes it: the only optional part is a file name.
+/// Decompresses gzip data (RFC 1952) that follows the signature. The only optional header supported
+/// is the file name, which Python writes.
 pub(crate) fn gzip(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     match reader.take(7)? {
@@ -41,7 +41,7 @@ fn inflated(result: Result<Vec<u8>, inflate::DecompressError>, scan: &Scan) -> O
     }
 }
 
-/// One frame of RFC 8878.
+/// Decompresses one Zstandard frame (RFC 8878).
 pub(crate) fn zstandard(mut compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut decoder = FrameDecoder::new();
     match decoder.init(&mut compressed) {
@@ -56,7 +56,7 @@ pub(crate) fn zstandard(mut compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     compressed.is_empty().then(|| decoder.collect())?
 }
 
-/// LZ4 as phpredis writes it: a checksum of the content's length, that length, and one block.
+/// Decompresses the phpredis LZ4 format: a checksum of the length, the length, and one block.
 pub(crate) fn lz4(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let (checksum, rest) = compressed.split_first()?;
     let (length, block) = rest.split_first_chunk()?;
@@ -64,7 +64,7 @@ pub(crate) fn lz4(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let length = usize::try_from(u32::from_le_bytes(*length))
         .ok()
         .filter(|it| *it <= length_max && crc8(length) == *checksum)?;
-    // Random bytes can have the right checksum, so only the block shows that the content is long.
+    // The checksum can match by chance, so decompress the block before reporting it as too large.
     let mut content = vec![0; length.min(scan.bounds.content_bytes)];
     match decompress_into(block, &mut content) {
         Err(DecompressError::OutputTooSmall { .. }) if length > scan.bounds.content_bytes => {
@@ -74,13 +74,13 @@ pub(crate) fn lz4(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     }
 }
 
-/// One LZ4 frame after its signature. The checksums are skipped.
+/// Decompresses the LZ4 frame that follows the signature. Checksums are not verified.
 pub(crate) fn lz4_frame(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     // Version 1, without a dictionary.
     let flags = reader.byte().filter(|it| it & 0xc1 == 0x40)?;
     let optional = |flag: u8, length: usize| if flags & flag == 0 { 0 } else { length };
-    // The size of a block, the length of the content, and the checksum of the header.
+    // Skip the block size, content length, and header checksum.
     reader.take(1 + optional(0x08, 8) + 1)?;
     let mut content = Vec::new();
     while let header @ 1.. = reader.little_endian(4)? {
@@ -110,7 +110,8 @@ fn crc8(bytes: &[u8]) -> u8 {
     (bytes.iter()).fold(0xff, |crc, byte| (0..8).fold(crc ^ byte, shift))
 }
 
-/// LZF has no maintained crate. Each piece is either new bytes, or a copy of earlier ones.
+/// Decompresses LZF, for which no maintained crate exists. Each chunk is a literal run or a back
+/// reference.
 pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let mut reader = Reader::new(compressed);
     let mut content = Vec::new();
@@ -123,7 +124,7 @@ pub(crate) fn lzf(compressed: &[u8], scan: &Scan) -> Option<Vec<u8>> {
             let end = content.len() + kind + usize::from(more) + 2;
             let distance = (low_bits << 8) + usize::from(reader.byte()?) + 1;
             let start = content.len().checked_sub(distance)?;
-            // A copy can be longer than its distance. Then it repeats itself.
+            // A back reference may overlap its own output.
             while content.len() < end {
                 let length = (end - content.len()).min(content.len() - start);
                 content.extend_from_within(start..start + length);

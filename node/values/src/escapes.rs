@@ -18,7 +18,7 @@ pub(crate) fn unescape_json(text: &str) -> Option<String> {
     String::from_utf16(&units).ok()
 }
 
-/// Decodes Python's `raw-unicode-escape`: Latin-1, and an escape for each other character.
+/// Decodes Python's `raw-unicode-escape`: Latin-1, with all other characters escaped.
 pub(crate) fn unescape_pickle(text: &[u8]) -> Option<String> {
     let mut reader = Reader::new(text);
     let mut letters = String::new();
@@ -53,7 +53,7 @@ fn hexadecimal(reader: &mut Reader, length: usize) -> Option<u32> {
     })
 }
 
-/// Java writes each half of a surrogate pair as three bytes, and NUL as two.
+/// Decodes Java's modified UTF-8, which uses three bytes per surrogate and two for NUL.
 pub(crate) fn unescape_java(text: &[u8]) -> Option<String> {
     let mut reader = Reader::new(text);
     let mut units = Vec::new();

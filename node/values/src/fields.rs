@@ -7,25 +7,25 @@ use crate::escapes::{unescape_java, unescape_json, unescape_pickle};
 use crate::scan::Scan;
 use crate::work;
 
-/// After this many fields, only those of the outermost group are kept.
+/// Beyond this limit, only top-level fields are retained.
 const FIELDS_MAX: usize = 1 << 18;
 
 /// Longer names are ignored, because some formats can repeat a string of any length with a two-byte
 /// reference.
 pub(crate) const NAME_MAX_BYTES: usize = 255;
 
-/// What a field contains, as far as it matters here.
+/// A simplified field value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Value<'a> {
     /// A string, or the digits of an integer.
     Text(&'a [u8]),
-    /// A JSON text with escapes in it.
+    /// A JSON string that contains escapes.
     EscapedJson(&'a str),
     /// A pickle protocol 0 string that is not plain ASCII.
     EscapedPickle(&'a [u8]),
     /// A Java string that is not also valid UTF-8.
     JavaText(&'a [u8]),
-    /// The lower half of a UUID, and then the higher one.
+    /// A UUID, with its low 64 bits first.
     JavaUuid(&'a [u8; 16]),
     /// Python bytes. They are not a string, but may be serialized data.
     Bytes(&'a [u8]),
@@ -34,27 +34,27 @@ pub(crate) enum Value<'a> {
     SpringAttribute(&'a [u8]),
     Integer(i64),
     Unsigned(u64),
-    /// A map, a list or an object with fields of its own.
+    /// A map, list, or object.
     Group(GroupId),
-    /// Null or false, as frameworks write them at a logout.
+    /// Null or false, which frameworks write on logout.
     Null,
     Other,
 }
 
-/// The number of a map, list or object in a value.
+/// Identifies a map, list, or object within a value.
 pub(crate) type GroupId = usize;
 
 /// The outermost group of a value.
 pub(crate) const ROOT: GroupId = 0;
 
 impl<'a> Value<'a> {
-    /// The whole number with these decimal digits, which can have a sign.
+    /// Parses a decimal integer, falling back to `Text`.
     pub(crate) fn from_digits(digits: &'a [u8]) -> Self {
         let number = str::from_utf8(digits).ok().and_then(|it| it.parse().ok());
         number.map_or(Value::Text(digits), Value::Integer)
     }
 
-    /// The text, or the number in decimal digits.
+    /// Returns the string, formatting numbers in decimal.
     pub(crate) fn text(self) -> Option<Cow<'a, [u8]>> {
         let text = match self {
             Value::Text(text) => return Some(Cow::Borrowed(text)),
@@ -83,7 +83,7 @@ impl<'a> Value<'a> {
         Some(Cow::Owned(text.into_bytes()))
     }
 
-    /// The raw string or bytes, as stored in the value.
+    /// Returns the string or bytes without unescaping.
     pub(crate) fn stored_bytes(self) -> Option<&'a [u8]> {
         match self {
             Value::EscapedJson(text) => Some(text.as_bytes()),
@@ -96,7 +96,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The unescaped string, or the bytes.
+    /// Returns the unescaped string or bytes.
     pub(crate) fn bytes(self) -> Option<Cow<'a, [u8]>> {
         match self {
             Value::Bytes(bytes) | Value::SpringAttribute(bytes) => Some(Cow::Borrowed(bytes)),
@@ -104,7 +104,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Whether this is a number that can be a time after 2001, in seconds or in milliseconds.
+    /// Whether this could be a Unix timestamp after 2001, in seconds or milliseconds.
     pub(crate) fn is_time(self) -> bool {
         matches!(
             self,
@@ -113,22 +113,22 @@ impl<'a> Value<'a> {
     }
 }
 
-/// The fields that matter, with the groups that they are in.
+/// The relevant fields of a value, indexed by group and name.
 pub(crate) struct Fields<'a, 'n> {
     scan: &'n Scan<'n>,
-    /// The group with the session's own fields.
+    /// The group that contains the session's top-level fields.
     top: GroupId,
     kept: BTreeMap<(GroupId, Cow<'a, [u8]>), Field<'a>>,
-    /// The number of fields in the outermost group, also of those that do not matter.
+    /// The number of fields in the root group, including ignored ones.
     root_count: usize,
-    /// For each group, whether it has a field. That field need not matter.
+    /// Whether each group has any fields, including ignored ones.
     is_filled: Vec<bool>,
     is_incomplete: bool,
     parts_left: usize,
 }
 
 struct Field<'a> {
-    /// How many fields were kept before this one.
+    /// Insertion order.
     order: usize,
     value: Value<'a>,
 }
@@ -146,14 +146,14 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
     }
 
-    /// `None` if the value has too many parts.
+    /// Returns `None` once the element limit is exceeded.
     pub(crate) fn count_part(&mut self) -> Option<()> {
         let left = self.parts_left.checked_sub(1);
         self.parts_left = left.or_else(|| self.scan.refuse_as_too_large())?;
         Some(())
     }
 
-    /// Keeps a field if it matters. Returns whether it does.
+    /// Records a field if it is relevant, and returns whether it was retained.
     pub(crate) fn keep(&mut self, group: GroupId, name: Value<'a>, value: Value<'a>) -> bool {
         self.root_count += usize::from(group == ROOT);
         if self.is_filled.len() <= group {
@@ -161,7 +161,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
         self.is_filled[group] = true;
         let name = match name {
-            // In a list, only the first places matter. All names that matter are ASCII.
+            // Only ASCII names and the first three list indexes are relevant.
             Value::Integer(..0 | 3..)
             | Value::Unsigned(3..)
             | Value::EscapedPickle(_)
@@ -174,8 +174,8 @@ impl<'a, 'n> Fields<'a, 'n> {
         })
     }
 
-    /// Keeps a field of a PHP object. PHP writes the class before the name of a private field:
-    /// `\0App\Entity\User\0id`. Such a field is kept under both names.
+    /// Records a PHP object property. PHP prefixes private properties with the class
+    /// (`\0App\Entity\User\0id`), so they are recorded under both names.
     pub(crate) fn keep_property(
         &mut self,
         group: GroupId,
@@ -196,13 +196,14 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
     }
 
-    /// Continues in a field of the top level, which has the session in it. `None` if it has not.
+    /// Makes the named field the new top-level group. Returns `None` if it isn't a group.
     pub(crate) fn enter(&mut self, name: &str) -> Option<()> {
         self.top = self.group(self.top, name)?;
         Some(())
     }
 
-    /// Replaces each group in a field for which `replacement` has a value. It sees no replaced field.
+    /// Replaces each nested group for which `replacement` returns a value. The callback always sees
+    /// the original fields.
     pub(crate) fn replace_groups(&mut self, replacement: fn(&Self, GroupId) -> Option<Value<'a>>) {
         let values = self.kept.values().map(|field| match field.value {
             Value::Group(group) => replacement(self, group).unwrap_or(field.value),
@@ -214,7 +215,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
     }
 
-    /// Records that a part of the value was not read. That part can have the login.
+    /// Records that some content was skipped, so a login may have been missed.
     pub(crate) fn mark_incomplete(&mut self) {
         self.is_incomplete = true;
     }
@@ -223,7 +224,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         self.is_incomplete
     }
 
-    /// Whether a value is null, false, or an empty text or group.
+    /// Whether a value is null, false, or an empty string or group.
     pub(crate) fn is_blank(&self, value: Value) -> bool {
         match value {
             Value::Group(group) => self.is_filled.get(group) != Some(&true),
@@ -252,7 +253,7 @@ impl<'a, 'n> Fields<'a, 'n> {
 
     pub(crate) fn get(&self, group: GroupId, name: &str) -> Option<Value<'a>> {
         work::count(1);
-        // The type shortens the lifetime of the keys to that of `name`.
+        // The annotation shortens the keys' lifetime to match `name`.
         let kept: &BTreeMap<(GroupId, Cow<[u8]>), Field<'a>> = &self.kept;
         let field = kept.get(&(group, Cow::Borrowed(name.as_bytes())))?;
         Some(field.value)
@@ -262,7 +263,6 @@ impl<'a, 'n> Fields<'a, 'n> {
         self.get(group, name).is_some()
     }
 
-    /// The group in a field.
     pub(crate) fn group(&self, group: GroupId, name: &str) -> Option<GroupId> {
         match self.get(group, name)? {
             Value::Group(inner) => Some(inner),
@@ -270,14 +270,13 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
     }
 
-    /// Whether this field comes before all others that matter in its group.
+    /// Whether `name` is the first retained field in the group.
     pub(crate) fn begins_with(&self, group: GroupId, name: &str) -> bool {
         let first = self.with_prefix(group, "").min_by_key(|(_, it)| it.order);
         first.is_some_and(|(first, _)| first == name.as_bytes())
     }
 
-    /// The fields of a group whose names have this beginning and this end, each with what is
-    /// between the two.
+    /// Returns the fields whose names have the given prefix and suffix, with both stripped.
     pub(crate) fn between<'s>(
         &'s self,
         group: GroupId,
@@ -305,8 +304,8 @@ impl<'a, 'n> Fields<'a, 'n> {
         })
     }
 
-    /// Returns whether the name is new in its group. A field that is there twice has no value: no
-    /// framework writes that, and they do not agree on which one to read.
+    /// Returns whether the field was added. A duplicate name invalidates the value, because
+    /// frameworks never write duplicates and disagree on which one wins.
     fn insert(&mut self, group: GroupId, name: Cow<'a, [u8]>, value: Value<'a>) -> bool {
         let order = self.kept.len();
         if group != ROOT && order >= FIELDS_MAX {

@@ -8,7 +8,6 @@ use curfew_model::hash::{self, Fields};
 pub struct StoredHash<'a>(pub Fields<'a>);
 
 impl<'a> StoredHash<'a> {
-    /// Whether a value begins like a hash.
     #[must_use]
     pub fn has_signature(value: &[u8]) -> bool {
         value.starts_with(hash::SIGNATURE)
@@ -20,7 +19,6 @@ impl<'a> StoredHash<'a> {
         hash::decode(value).map(Self)
     }
 
-    /// Returns the value to store.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         hash::encode(&self.0)

@@ -36,31 +36,29 @@ pub use survey::{KeyShape, Survey, Surveyed, SurveyedField, id_token_paths};
 
 const TEXT_MAX_BYTES: usize = 512;
 
-/// What a value says about the framework that wrote it, and about its user.
+/// The user and framework behavior detected in a stored value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspected {
-    /// How the writer of the value treats its key.
     pub writer: Writer,
-    /// The id of the user who is logged in: 1 to 255 bytes without control characters.
+    /// The logged-in user's ID: 1 to 255 bytes without control characters.
     pub user: Option<String>,
-    /// Whether the value was understood. Only such a value has a user.
+    /// `user` is set only if this is `Parsed`.
     pub reading: Reading,
     /// Whether Spring Security or Symfony restored the login from a remember-me cookie.
     pub is_remembered: bool,
 }
 
-/// Whether a value was understood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reading {
-    /// The value has a user, or certainly has none.
+    /// The value either identifies a user or is known to be anonymous.
     Read,
-    /// The value is damaged or in no known format, or its login cannot be read with certainty.
+    /// The value is corrupt, its format is unknown, or its login is ambiguous.
     Unreadable,
-    /// The value has a known format, but more than 16 MiB of compressed content or 2^21 parts.
+    /// The format is known, but the value exceeds 16 MiB (decompressed) or 2^21 elements.
     TooLarge,
 }
 
-/// How the writer of a value treats the key. This decides which late writes are dropped.
+/// How a framework uses session keys, which determines the late saves that are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Writer {
     /// PHP, Laravel, Symfony: one connection serves one request, and it reads the key before it
@@ -69,29 +67,29 @@ pub enum Writer {
     /// Express, Fastify, koa, Django, Flask-Session (msgpack or JSON), Rails, scs, Spring: a
     /// request that finds its key empty gets a new key. A login or a logout may keep the key.
     NewKeyIfEmpty,
-    /// Gitea, Forgejo, Auth.js, Better Auth: each login gets a new key, but a request that finds its
-    /// key empty may keep that key. So a login under an ended key is always a late save.
+    /// Gitea, Forgejo, Auth.js, Better Auth: an empty key may be reused, but every login gets a new
+    /// key. A login written to an ended session's key is therefore always a late save.
     NewKeyAtLogin,
-    /// All others, also gorilla and starsessions.
+    /// Any other framework, including gorilla and starsessions.
     Unknown,
 }
 
-/// Finds out who is logged in according to a session's value, and which kind of framework wrote it.
+/// Detects the logged-in user and the framework that wrote a session.
 ///
-/// `paths` names the fields in which the application itself keeps the id of the user, such as
-/// `userId` or `passport.user.id`. The first of them that has an id decides. Without one, the login
-/// of the framework does.
+/// `paths` lists the fields where the application stores the user ID, such as `userId` or
+/// `passport.user.id`. The first match wins. If none matches, the framework's built-in login field
+/// is used.
 ///
 /// `admin:*=account.id` applies only to keys that begin with `admin:`. The name `login_admin_*`
 /// matches each field whose name begins with `login_admin_`.
 ///
-/// A path continues in a field that is itself serialized: `vars.user_id`, `sessionAttr:user.id`.
+/// A path can descend into a serialized field: `vars.user_id`, `sessionAttr:user.id`.
 /// `currentUser if loginOk` applies only if `loginOk` is present and truthy.
 pub fn inspect(key: &[u8], value: &[u8], paths: &[String]) -> Inspected {
     inspect_in(value, &Scan::new(key, paths))
 }
 
-/// Like [`inspect`], but `None` if that would take more than a few milliseconds.
+/// Like [`inspect`], but returns `None` if parsing would take more than a few milliseconds.
 pub fn inspect_quickly(key: &[u8], value: &[u8], paths: &[String]) -> Option<Inspected> {
     let mut scan = Scan::new(key, paths);
     scan.bounds = scan::QUICK;
@@ -120,14 +118,14 @@ fn inspect_in(value: &[u8], scan: &Scan) -> Inspected {
     }
 }
 
-/// The path `$` takes a value that is only an id, as fastapi-users stores it.
+/// Handles the path `$`, where the entire value is the user ID (as in fastapi-users).
 fn whole_value(value: &[u8], scan: &Scan) -> Option<String> {
     let is_of_id = |it: &u8| it.is_ascii_alphanumeric() || b"-_.@+".contains(it);
     let is_id = || (1..=255).contains(&value.len()) && value.iter().all(is_of_id);
     (scan.paths.contains(&"$") && is_id()).then(|| String::from_utf8_lossy(value).into_owned())
 }
 
-/// Whether the framework also keeps this session in its database, and reads it there if the key is empty.
+/// Whether the framework falls back to its own database when this key is missing.
 pub fn has_copy_in_database(key: &[u8]) -> bool {
     const PREFIX: &[u8] = b"django.contrib.sessions.cached_db";
     key.windows(PREFIX.len()).any(|it| it == PREFIX)
@@ -142,8 +140,8 @@ pub fn text_at(key: &[u8], value: &[u8], paths: &[String]) -> Option<String> {
     Some(text)
 }
 
-/// Like [`text_at`], but of any length. The `guessed` paths come after the named ones, have no key prefix,
-/// and do not go into serialized text.
+/// Like [`extract_text`], but doesn't truncate. The `guessed` paths are tried last, have no key
+/// prefix, and never descend into serialized strings.
 pub fn whole_text_at(
     key: &[u8],
     value: &[u8],
@@ -160,9 +158,9 @@ pub fn whole_text_at(
     whole_value(value, &scan).or_else(|| decode(value, &scan, frameworks::text_at)?)
 }
 
-/// Unpacks and reads a value, and calls `then` with its fields.
+/// Unpacks and parses a value, and passes its fields to `visit`.
 fn decode<T>(value: &[u8], scan: &Scan, then: impl Fn(Format, Fields) -> T) -> Option<T> {
-    // xz, which django-redis calls `lzma`, has no reader here.
+    // xz (`lzma` in django-redis) is not supported.
     if value.starts_with(b"\xfd7zXZ\0") {
         return None;
     }
@@ -174,8 +172,8 @@ fn decode<T>(value: &[u8], scan: &Scan, then: impl Fn(Format, Fields) -> T) -> O
     }
     let then = |(format, fields): (Format, Fields)| then(format, fields);
     let read_php = |content: Vec<u8>| formats::read_php(&content, scan).map(then);
-    // The LZ4 and LZF of phpredis have no signature. LZ4 comes first: it begins with a length, which
-    // a visitor can choose so that it looks like the beginning of another format.
+    // phpredis writes LZ4 and LZF without a signature. Try LZ4 first: it starts with a length,
+    // which a user could manipulate to resemble another format's signature.
     compression::lz4(value, scan)
         .and_then(read_php)
         .or_else(|| formats::read(&packing::unpack(value, scan), scan).map(then))

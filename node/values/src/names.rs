@@ -1,15 +1,13 @@
 //! The names of the fields that can identify a session's user or the framework that wrote it.
 
-/// Beginnings of names that contain the name of a guard, a firewall or a scope.
+/// Field name prefixes that are followed by a guard, firewall, or scope name.
 const FRAMEWORK_PREFIXES: &[&[u8]] = &[b"login_", b"_security_", b"warden.user."];
 
-/// What Spring Session puts before the name of an attribute.
 pub(crate) const SPRING_ATTRIBUTE: &str = "sessionAttr:";
 pub(crate) const SPRING_CONTEXT: &str = "sessionAttr:SPRING_SECURITY_CONTEXT";
 pub(crate) const SPRING_PRINCIPAL_NAME: &str = "sessionAttr:org.springframework.session.\
     FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME";
 
-/// What Auth.js puts before the token in the key of a session.
 pub(crate) const AUTH_JS_SESSIONS: &str = "user:session:";
 
 /// Whether a framework uses this name, at any depth.
@@ -39,7 +37,7 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             | b"user"
             | b"@value"
             | b"Values"
-            // The parts of a login.
+            // Fields within a login.
             | b"0"
             | b"1"
             | b"2"
@@ -73,12 +71,12 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             | b"token"
             | b"uat"
             | b"userinfo"
-            // What Express and Fastify write about their cookie.
+            // Express and Fastify cookie attributes.
             | b"domain"
             | b"httpOnly"
             | b"originalMaxAge"
             | b"sameSite"
-            // What some stores put around a session.
+            // Envelope fields added by some stores.
             | b"c"
             | b"created"
             | b"expires"
@@ -100,8 +98,8 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             .any(|it| it.as_bytes() == name)
 }
 
-/// A name can have dots of its own, so `a.b.c` also has the names `a.b` and `b.c`. Spaces
-/// separate a field from its condition.
+/// Whether `name` occurs in the path or its condition. Names may contain dots, so `a.b.c` also
+/// includes `a.b` and `b.c`.
 pub(crate) fn is_in_path(name: &[u8], path: &str) -> bool {
     let mut rest = path.as_bytes();
     while !matches!(rest.strip_prefix(name), Some([] | [b'.' | b' ', ..])) {

@@ -10,10 +10,10 @@ use crate::compression;
 use crate::reader::{Reader, signed};
 use crate::scan::Scan;
 
-/// The beginning of a compressed entry of Rails 6.1: an object with five fields.
+/// The prefix of a compressed Rails 6.1 cache entry, which is an object with five fields.
 const RAILS_6_COMPRESSED: &[u8] = b"\x04\x08o:\x20ActiveSupport::Cache::Entry\x0a:\x0b@value\"";
 
-/// Takes the session out of its packing. A value that has none, or is damaged, stays as it is.
+/// Unwraps a session. Returns the value unchanged if it isn't wrapped or is corrupt.
 pub(crate) fn unpack<'a>(value: &'a [u8], scan: &Scan) -> Cow<'a, [u8]> {
     unpacked(value, scan).unwrap_or(Cow::Borrowed(value))
 }
@@ -36,7 +36,7 @@ fn unpacked<'a>(value: &'a [u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
         [0, entry @ ..] if entry.starts_with(&[4, 8]) => Some(Cow::Borrowed(entry)),
         [1, entry @ ..] => inflate(entry, scan),
         _ => match value.strip_prefix(RAILS_6_COMPRESSED)? {
-            // The length of the content, as one byte or with its own length before it.
+            // Skip the variable-width content length.
             [size @ 1..=4, entry @ ..] => inflate(entry.get(usize::from(*size)..)?, scan),
             [_, entry @ ..] => inflate(entry, scan),
             [] => None,
@@ -44,13 +44,13 @@ fn unpacked<'a>(value: &'a [u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
     }
 }
 
-/// The session that Beaker stored: a pickled text, with a pickle or compressed JSON in base64.
+/// Decodes a Beaker session: a pickled Base64 string that contains a pickle or compressed JSON.
 pub(crate) fn beaker_content(value: &[u8], scan: &Scan) -> Option<Vec<u8>> {
     let [0x80, 2..=5, pickle @ ..] = value else {
         return None;
     };
     let mut reader = Reader::new(pickle);
-    // The length of a frame.
+    // Skip the frame length.
     if reader.expect(&[0x95]).is_some() {
         reader.take(8)?;
     }
@@ -81,8 +81,8 @@ fn signed_content(value: &[u8]) -> Option<Vec<u8>> {
     is_signed.then(|| URL_SAFE_NO_PAD.decode(content).ok())?
 }
 
-/// The content of an entry since Rails 7.1, after its signature: the kind of content, the expiry,
-/// and a version of the given length, or none.
+/// Unwraps a Rails 7.1+ cache entry. The header after the signature contains the type, the expiry,
+/// and an optional length-prefixed version.
 fn rails_7_1_content<'a>(entry: &'a [u8], scan: &Scan) -> Option<Cow<'a, [u8]>> {
     let mut reader = Reader::new(entry);
     let kind = reader.byte()?;

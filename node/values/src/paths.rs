@@ -5,10 +5,10 @@ use std::fmt;
 
 const PATH_MAX_BYTES: usize = 255;
 
-/// The readers keep no deeper field. A path of `PATH_MAX_BYTES` has no more names.
+/// The most segments that fit in `PATH_MAX_BYTES`. Parsers ignore deeper fields.
 pub(crate) const NAMES_MAX: usize = 128;
 
-/// How programs name the session itself.
+/// Expressions that application code uses to refer to the session.
 const SESSION_VARIABLES: &[&str] = &[
     "$.",
     "$_SESSION",
@@ -17,28 +17,26 @@ const SESSION_VARIABLES: &[&str] = &[
     "request.session.",
 ];
 
-/// Why a path is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathError {
-    /// The path has no name.
     Empty,
-    /// The path has more than 255 bytes.
+    /// The path exceeds 255 bytes.
     TooLong,
-    /// The path has a space, a control character or a character outside of ASCII.
+    /// The path contains a space, a control character, or a non-ASCII character.
     NotVisibleAscii,
-    /// A dot is at the start, at the end, or after another dot.
+    /// The path has a leading, trailing, or doubled dot.
     EmptyName,
     /// A `*` is the entire last name, or inside a name or a key prefix.
     MisplacedStar,
     /// An `=` does not follow the `*` of a key prefix.
     MisplacedEquals,
-    /// A name is a number other than 0, 1 and 2.
+    /// A list index is not 0, 1, or 2.
     ListIndex,
-    /// The path begins with a variable for the session, such as `req.session`.
+    /// The path starts with a session variable, such as `req.session`.
     SessionVariable,
     /// The path has brackets, quotes or arrows, or begins with a slash.
     ForeignSyntax,
-    /// The path has a comma.
+    /// The path contains a comma.
     SeveralPaths,
 }
 
@@ -78,7 +76,7 @@ impl fmt::Display for PathError {
 
 impl std::error::Error for PathError {}
 
-/// Refuses a path that can never match, or that is surely a mistake.
+/// Rejects a path that can never match or is clearly a mistake.
 pub fn check_path(path: &str) -> Result<(), PathError> {
     match split_condition(path) {
         _ if path.len() > PATH_MAX_BYTES => Err(PathError::TooLong),
@@ -130,14 +128,15 @@ fn check_field(path: &str) -> Result<(), PathError> {
     failed.map_or(Ok(()), |(_, error)| Err(error))
 }
 
-/// The path without its key prefix. `None` if it does not apply to this key.
+/// Returns `None` if the path doesn't apply to `key`.
 pub(crate) fn for_key<'n>(key: &[u8], path: &'n str) -> Option<&'n str> {
     let (key_prefix, names) = split(path);
     let applies = key.starts_with(key_prefix.as_bytes()) && names.split('.').count() <= NAMES_MAX;
     applies.then_some(names)
 }
 
-/// What a `*` can follow. A name can have dots of its own, so `a.b*` has `a.b` and `b`.
+/// Returns the name prefixes that precede a `*`. Names may contain dots, so `a.b*` yields both
+/// `a.b` and `b`.
 pub(crate) fn prefixes(path: &str) -> impl Iterator<Item = &str> {
     let (field, condition) = split_condition(path);
     let paths = [field].into_iter().chain(condition);

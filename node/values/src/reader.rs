@@ -2,7 +2,7 @@
 
 use crate::work;
 
-/// What is left of a value. Each method returns `None` if the value ends too early.
+/// A cursor over a byte slice. Reads return `None` if the input is truncated.
 #[derive(Clone, Copy)]
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
@@ -38,7 +38,7 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    /// Reads up to `end`, which is left out, and continues after it.
+    /// Consumes the input through `delimiter`, and returns the bytes before it.
     pub(crate) fn until(&mut self, end: u8) -> Option<&'a [u8]> {
         let length = self.rest.iter().position(|byte| *byte == end)?;
         let taken = self.take(length)?;
@@ -46,32 +46,32 @@ impl<'a> Reader<'a> {
         Some(taken)
     }
 
-    /// Reads exactly these bytes.
+    /// Consumes `bytes` if the input starts with them.
     pub(crate) fn expect(&mut self, bytes: &[u8]) -> Option<()> {
         self.rest = self.rest.strip_prefix(bytes)?;
         Some(())
     }
 
-    /// An unsigned number of up to 8 bytes, highest byte first.
+    /// Reads a big-endian integer of up to 8 bytes.
     pub(crate) fn big_endian(&mut self, length: usize) -> Option<u64> {
         let bytes = self.take(length)?.iter();
         Some(bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    /// An unsigned number of up to 8 bytes, lowest byte first.
+    /// Reads a little-endian integer of up to 8 bytes.
     pub(crate) fn little_endian(&mut self, length: usize) -> Option<u64> {
         let bytes = self.take(length)?.iter().rev();
         Some(bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    /// Reads a length of this many bytes, highest byte first, and then as many bytes.
+    /// Reads a byte string with a big-endian length prefix of `width` bytes.
     pub(crate) fn counted(&mut self, length: usize) -> Option<&'a [u8]> {
         let count = self.big_endian(length)?;
         self.take(usize::try_from(count).ok()?)
     }
 }
 
-/// The value of a signed number of `length` bytes, from its bits.
+/// Sign-extends an integer that is `length` bytes wide.
 pub(crate) fn signed(bits: u64, length: usize) -> i64 {
     let unused = 64 - 8 * length as u32;
     (bits << unused).cast_signed() >> unused

@@ -5,23 +5,22 @@ use std::cell::Cell;
 use crate::names::{is_framework_name, is_in_path};
 use crate::paths;
 
-/// How much of a value is read.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Bounds {
-    /// The content of a compressed value, and that of all serialized fields together.
+    /// Maximum decompressed size. Also limits the total size of serialized fields.
     pub(crate) content_bytes: usize,
-    /// Names, values and instructions. Each takes at least one byte.
+    /// Maximum number of names, values, and opcodes. Each takes at least one byte.
     pub(crate) parts: usize,
 }
 
-/// Twice as many bytes as PHP accepts in a request by default. Only a compressed value can have as
-/// many parts.
+/// The byte limit is twice PHP's default request limit. Only a compressed value can reach the
+/// element limit.
 const WIDEST: Bounds = Bounds {
     content_bytes: 16 << 20,
     parts: 1 << 21,
 };
 
-/// A few milliseconds of work.
+/// Limits parsing to a few milliseconds.
 pub(crate) const QUICK: Bounds = Bounds {
     content_bytes: 1 << 18,
     parts: 1 << 15,
@@ -32,17 +31,17 @@ pub(crate) struct Scan<'n> {
     pub(crate) key: &'n [u8],
     /// The configured paths that apply to the key.
     pub(crate) paths: Vec<&'n str>,
-    /// How many of them, at the end, no operator has named.
+    /// The number of trailing `paths` that are guessed rather than configured.
     pub(crate) guessed_paths: usize,
-    /// The beginnings of names that the paths have before a `*`.
+    /// The name prefixes that precede a `*` in `paths`.
     prefixes: Vec<&'n str>,
-    /// The bytes of serialized fields that were read.
+    /// The total size of the serialized fields parsed so far.
     inner_bytes: Cell<usize>,
     is_too_large: Cell<bool>,
 }
 
 impl<'n> Scan<'n> {
-    /// Keeps the fields that frameworks use, and those in the paths.
+    /// Creates a scan that retains framework fields and configured fields.
     pub(crate) fn new(key: &'n [u8], settings: &'n [String]) -> Self {
         let paths: Vec<_> = (settings.iter())
             .filter_map(|setting| paths::for_key(key, setting))
@@ -65,7 +64,7 @@ impl<'n> Scan<'n> {
         }
     }
 
-    /// Calls `read` with a scan that keeps each field, and has the same bounds.
+    /// Calls `read` with a scan that retains every field and shares this scan's limits.
     pub(crate) fn with_all_fields<T>(&self, read: impl FnOnce(&Scan) -> T) -> T {
         let all = Self {
             bounds: self.bounds,
@@ -79,7 +78,7 @@ impl<'n> Scan<'n> {
         result
     }
 
-    /// Counts the bytes of a serialized field. `None` if all such fields have too many.
+    /// Returns `None` once the serialized fields exceed the size limit.
     pub(crate) fn count_inner(&self, bytes: usize) -> Option<()> {
         self.inner_bytes
             .set(self.inner_bytes.get().saturating_add(bytes));
@@ -95,7 +94,7 @@ impl<'n> Scan<'n> {
             || self.paths.iter().any(|path| is_in_path(name, path))
     }
 
-    /// Records that the value is beyond a bound. The `None` ends the reader that calls this.
+    /// Records that a limit was exceeded. Returns `None` so that the parser stops.
     pub(crate) fn refuse_as_too_large<T>(&self) -> Option<T> {
         self.is_too_large.set(true);
         None

@@ -7,14 +7,14 @@ const CREATED: &[u8] = b"creationTime";
 const LAST_ACCESS: &[u8] = b"lastAccessedTime";
 const IDLE_SECONDS: &[u8] = b"maxInactiveInterval";
 
-/// A Java stream of one number: the start, the name of the class, its description, and the bytes.
+/// The prefix of a serialized Java number. The class name, descriptor, and value follow.
 const JAVA_START: &[u8] = b"\xac\xed\0\x05sr\0";
 const JAVA_NUMBERS: [(&[u8], usize); 2] =
     [(b"\x0ejava.lang.Long", 8), (b"\x11java.lang.Integer", 4)];
 
 impl<'a> StoredHash<'a> {
-    /// Whether these fields change a session that Spring has created before. Its first save has all
-    /// three times, and later ones have only what has changed.
+    /// Whether these fields update an existing Spring session. Spring's first save includes all
+    /// three time fields, while later saves include only changes.
     #[must_use]
     pub fn is_spring_change(&self) -> bool {
         let is_change = |name: &&[u8]| {
@@ -24,7 +24,7 @@ impl<'a> StoredHash<'a> {
         !self.0.is_empty() && self.0.keys().all(is_change)
     }
 
-    /// The time in a save that has only the last access, milliseconds since the epoch.
+    /// Returns the last access time in Unix milliseconds, if it is the only field.
     #[must_use]
     pub fn only_spring_access_ms(&self) -> Option<u64> {
         self.number(LAST_ACCESS).filter(|_| self.0.len() == 1)
@@ -39,10 +39,9 @@ impl<'a> StoredHash<'a> {
         seconds.checked_mul(1000)
     }
 
-    /// Moves the last access forward to this time, in the form that the field has. `buffer` takes the
-    /// new content.
+    /// Advances the last access time, preserving its encoding. `buffer` stores the new value.
     pub fn advance_spring_access(&mut self, ms: u64, buffer: &'a mut Vec<u8>) {
-        // Java reads a larger number as a negative one.
+        // Java would interpret a larger value as negative.
         let ms = ms.min(i64::MAX.cast_unsigned());
         let is_earlier = self.number(LAST_ACCESS).is_some_and(|stored| stored < ms);
         let Some(content) = self.0.get_mut(LAST_ACCESS).filter(|_| is_earlier) else {
@@ -56,7 +55,7 @@ impl<'a> StoredHash<'a> {
         *content = buffer;
     }
 
-    /// `None` for a negative number too.
+    /// Returns `None` if the field is missing, malformed, or negative.
     fn number(&self, name: &[u8]) -> Option<u64> {
         let content = self.0.get(name)?;
         match java_number(content) {
@@ -67,7 +66,7 @@ impl<'a> StoredHash<'a> {
     }
 }
 
-/// Splits the stream before the bytes of its number.
+/// Splits a serialized Java number into its header and value.
 fn java_number(content: &[u8]) -> Option<(&[u8], &[u8])> {
     let class = content.strip_prefix(JAVA_START)?;
     let (_, bytes) = JAVA_NUMBERS.iter().find(|(it, _)| class.starts_with(it))?;

@@ -8,11 +8,11 @@ use crate::names::SPRING_CONTEXT;
 use crate::scan::Scan;
 use crate::{Reading, StoredHash, Survey, inspect, text_at, work};
 
-/// Writes a value with the given string and the given number of additional elements.
+/// Generates a value from a string and an element count.
 type Writer = fn(&str, usize) -> Vec<u8>;
 
 const EXPENSIVE: &[Writer] = &[
-    // igbinary: many firewalls of Symfony have the same login.
+    // igbinary: many Symfony firewalls share one login.
     |text, count| {
         let length = text.len() / 8;
         let login = format!("a:1:{{i:1;a:{length}:{{{}}}}}", "i:0;i:0;".repeat(length));
@@ -43,7 +43,7 @@ const EXPENSIVE: &[Writer] = &[
         let start = [b"\x04\x08{", &number(count + 1)[..], b"\""].concat();
         [start, number(name.len() - 1), name, b"@\x060".repeat(count)].concat()
     },
-    // Many scopes of Warden, and many guards of Laravel.
+    // Many Warden scopes and Laravel guards.
     |_, count| {
         let fields = numbered(count, |it| format!(r#""warden.user.{it}.key":[[1]],"#));
         [b"{", &fields[..], b"\"a\":1}"].concat()
@@ -52,7 +52,7 @@ const EXPENSIVE: &[Writer] = &[
         let fields = numbered(count, |it| format!("login_{it}_{it:040}|i:1;"));
         [b"_token|N;_flash|N;", &fields[..]].concat()
     },
-    // Pickle: many fields share one long text, or the group that they are in.
+    // Pickle: many fields refer to one long string or to their parent.
     |text, count| {
         let fields = numbered(count, |it| format!("Vlogin_{it:04}\ng1\ns"));
         [
@@ -66,9 +66,9 @@ const EXPENSIVE: &[Writer] = &[
         let fields = numbered(count, |it| format!("Vlogin_{it:04}\ng0\ns"));
         [b"(dp0\n", &fields[..], b"."].concat()
     },
-    // msgpack: deep groups whose names matter.
+    // msgpack: deeply nested relevant fields.
     |_, count| [b"\x81\xa4user".repeat(count), vec![1]].concat(),
-    // gob: many fields whose names matter.
+    // gob: many relevant fields.
     |_, count| {
         let fields = numbered(count, |it| {
             format!("\x06string\x0c\x0c\0\x0alogin_{it:04}\0")
@@ -103,7 +103,7 @@ proptest! {
                 survey.add(b"key", &value, true);
                 survey.finish();
             };
-            // The survey also makes a bounded number of paths.
+            // The survey also allocates a bounded number of paths.
             let calls: [(&dyn Fn(), usize); 3] = [
                 (&|| drop(inspect(b"key", &value, &paths)), 0),
                 (&|| drop(text_at(b"key", &value, &paths)), 0),
@@ -122,7 +122,7 @@ proptest! {
     }
 }
 
-/// Streams in which many objects repeat a long name, a long text, or the map that they are in.
+/// Returns streams with many references to a long name, a long string, or the enclosing map.
 fn expensive_streams(text: &str, count: usize) -> [Vec<u8>; 3] {
     let counted = |it: &str| [&long(it.len())[2..], it.as_bytes()].concat();
     let class = |name, rest: &[u8]| [b"r", &counted(name)[..], &[0; 8], rest, b"xp"].concat();
@@ -194,7 +194,7 @@ fn compressed_content_has_a_bound() {
     }
     assert_eq!(bounded_reading(&lzf(b"\0x")), Reading::Unreadable);
 
-    // One of the checksums is right.
+    // Exactly one of the 256 checksums is valid.
     for (block, expected) in [(block(140_000), 1), (vec![0x19; 140_000], 0)] {
         let values = (0..=255).map(|checksum| [&[checksum, 0, 0, 0, 2], &block[..]].concat());
         let refused = values.filter(|it| bounded_reading(it) == Reading::TooLarge);

@@ -1,5 +1,4 @@
-//! Tracks the nesting of a value whose groups open before their content, and keeps the relevant
-//! fields.
+//! Tracks nesting during parsing and records the relevant fields.
 //!
 //! The format parsers call this with each element of a value, in order. Open groups are kept in a
 //! list instead of on the call stack, so a deeply nested value cannot cause a stack overflow.
@@ -11,17 +10,16 @@ use crate::scan::Scan;
 pub(crate) struct Tree<'a, 'n> {
     fields: Fields<'a, 'n>,
     open: Vec<TreeGroup>,
-    /// More about the outermost of the open groups, as far as fields in them can matter.
+    /// The outermost open groups, down to the deepest one that may contain relevant fields.
     followed: Vec<Followed<'a>>,
     root: Option<Value<'a>>,
-    /// The id of the next group.
     next: GroupId,
 }
 
-/// A map, a list or an object whose content is being read.
+/// A map, list, or object that is being parsed.
 struct TreeGroup {
     kind: Kind,
-    /// How many names and values follow. `None` if the format marks the end instead.
+    /// The number of unread names and values, or `None` if the format uses an end marker.
     left: Option<u32>,
 }
 
@@ -33,19 +31,18 @@ struct Followed<'a> {
 enum TreePosition<'a> {
     /// The index of the next value in a list.
     Index(i64),
-    /// Before a name in a map.
+    /// The next element is a map key.
     Name,
-    /// After this name in a map.
+    /// The next element is the value for this key.
     Value(Value<'a>),
 }
 
-/// What a group contains.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Kind {
     List,
-    /// Names and values, by turns.
+    /// Alternating names and values.
     Map,
-    /// A map with the fields of a PHP object.
+    /// A PHP object.
     Object,
 }
 
@@ -60,12 +57,12 @@ impl<'a, 'n> Tree<'a, 'n> {
         }
     }
 
-    /// Adds a name or a value. `None` if it has no place.
+    /// Adds a name or value. Returns `None` if no more elements are allowed.
     pub(crate) fn add(&mut self, value: Value<'a>) -> Option<()> {
         self.place(value).map(|_| ())
     }
 
-    /// Adds a group, and opens it. `left` is the number of names and values in it.
+    /// Opens a nested group that contains `remaining` names and values.
     pub(crate) fn open(&mut self, kind: Kind, left: Option<usize>) -> Option<()> {
         let id = self.next;
         self.next += 1;
@@ -79,7 +76,8 @@ impl<'a, 'n> Tree<'a, 'n> {
         self.push(kind, left)
     }
 
-    /// Opens a group that belongs to the last value, and has no place of its own.
+    /// Opens a group of metadata for the previous value. It doesn't count as an element of its
+    /// parent.
     pub(crate) fn open_appendix(&mut self, left: usize) -> Option<()> {
         self.push(Kind::Map, Some(left))
     }
@@ -91,19 +89,18 @@ impl<'a, 'n> Tree<'a, 'n> {
         Some(())
     }
 
-    /// Whether the innermost group has all of its counted content.
+    /// Whether the innermost group has reached its declared length.
     pub(crate) fn is_full(&self) -> bool {
         self.open.last().is_some_and(|group| group.left == Some(0))
     }
 
-    /// Closes the groups that have all of their content.
     pub(crate) fn close_full(&mut self) {
         while self.is_full() {
             self.close();
         }
     }
 
-    /// Counts a part that has no place. `None` if the value has too many parts.
+    /// Counts a skipped element. Returns `None` once the limit is exceeded.
     pub(crate) fn count_part(&mut self) -> Option<()> {
         self.fields.count_part()
     }
@@ -112,12 +109,11 @@ impl<'a, 'n> Tree<'a, 'n> {
         self.open.len()
     }
 
-    /// What the innermost group contains. `None` after the end of the value.
     pub(crate) fn innermost(&self) -> Option<Kind> {
         self.open.last().map(|group| group.kind)
     }
 
-    /// The outermost value, with the fields in it. `None` before its end.
+    /// Returns the root value and its fields, or `None` if the value is incomplete.
     pub(crate) fn finish(self) -> Option<(Value<'a>, Fields<'a, 'n>)> {
         let root = self.root.filter(|_| self.open.is_empty())?;
         Some((root, self.fields))
@@ -129,7 +125,7 @@ impl<'a, 'n> Tree<'a, 'n> {
         Some(())
     }
 
-    /// Puts a value at the next place. Returns whether it matters.
+    /// Appends a value to the innermost group, and returns whether it is relevant.
     fn place(&mut self, value: Value<'a>) -> Option<bool> {
         self.fields.count_part()?;
         let Some(group) = self.open.last_mut() else {

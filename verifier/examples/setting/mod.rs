@@ -7,7 +7,7 @@ use std::error::Error;
 use std::fs::read_to_string;
 use std::net::TcpListener;
 
-/// Listens on the first argument, and follows the nodes in the others.
+/// Binds the address in the first argument and starts a verifier for the nodes in the rest.
 pub(crate) fn from_arguments() -> Result<(TcpListener, Verifier), Box<dyn Error>> {
     let mut arguments = env::args().skip(1);
     let listener = TcpListener::bind(

@@ -20,23 +20,21 @@ use tokio::task::JoinSet;
 
 /// The maximum number of queued checks. Additional JWTs are rejected as stale.
 const WAITING_MAX: usize = 256;
-/// How many questions are sent at once.
 const AT_ONCE: usize = 32;
 /// The timeout for one check, across all nodes.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one node may take.
+/// The timeout for a single node.
 const NODE_TIMEOUT: Duration = Duration::from_millis(700);
-/// A question that has waited longer than this is not sent, in microseconds.
+/// A check that has been queued for longer than this is not sent.
 const WAITED_MAX_US: u64 = 2_000_000;
-/// How long a calling thread is blocked at most.
+/// The maximum time that a calling thread is blocked.
 const HELD_UP_MAX: Duration = Duration::from_secs(5);
-/// The longest response, in bytes: a session with its attributes and claims.
+/// Large enough for a session with its attributes and claims.
 const ANSWER_MAX_BYTES: usize = 256 * 1024;
 
-/// The queue of questions, as the verifying threads use it.
+/// Lets verifying threads queue JWTs to be checked by a node.
 pub(crate) struct Asks(mpsc::Sender<Ask>);
 
-/// A question about one JWT.
 pub(super) struct Ask {
     jwt: String,
     verified: Verified,
@@ -44,14 +42,13 @@ pub(super) struct Ask {
     tell: Box<dyn FnOnce(Result<Verified, Refused>) + Send>,
 }
 
-/// Creates both ends of the queue.
 pub(super) fn way() -> (Asks, mpsc::Receiver<Ask>) {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
     (Asks(sender), receiver)
 }
 
 impl Asks {
-    /// Asks a node, and blocks the thread. Returns `stale` if no node answers.
+    /// Checks a JWT with a node, blocking the thread. Returns `stale` if no node responds.
     pub(crate) fn ask(
         &self,
         common: &Common,
@@ -65,7 +62,6 @@ impl Asks {
         wait::receive(&receiver, HELD_UP_MAX).unwrap_or(Err(stale))
     }
 
-    /// Asks a node without blocking the thread.
     pub(crate) async fn ask_async(
         &self,
         common: &Common,
@@ -113,7 +109,7 @@ pub(super) async fn answer_all(
             Some(_) = asking.join_next(), if !asking.is_empty() => {}
             ask = asks.recv(), if asking.len() < AT_ONCE => match ask {
                 Some(ask) => _ = asking.spawn(answer(shared.clone(), nodes.clone(), ask)),
-                // The verifier was dropped, so there are no more questions.
+                // The verifier was dropped, so no more requests will arrive.
                 None => std::future::pending().await,
             },
         }
@@ -141,7 +137,7 @@ async fn answer(shared: Shared, nodes: Arc<[Arc<str>]>, ask: Ask) {
             retry_after_seconds: 1,
         }),
         Some(Err(refused)) => Err(refused),
-        // Look at the known revocations again. The node may not have the latest ones yet.
+        // Check local revocations again, because the node may not have the latest ones yet.
         Some(Ok(())) => core.authentic(&jwt),
     };
     tell(verdict);
@@ -238,8 +234,8 @@ fn read(status: u16, body: &[u8], verified: &Verified) -> Said {
     }
 }
 
-/// The last change that a node's own JWT names. The node has just made it, so the signature is not
-/// checked.
+/// Returns the index of the last session change in a JWT returned by a node. The node has just
+/// issued the JWT, so its signature is not checked.
 fn last_change(jwt: &str) -> u64 {
     let payload = jwt.split('.').nth(1).unwrap_or_default();
     URL_SAFE_NO_PAD
@@ -256,8 +252,8 @@ fn speaks_of(session: &SessionCreated, verified: &Verified) -> bool {
         && session.session_id.parse::<SessionId>() == Ok(claims.session_id)
 }
 
-/// What a refusal says about the JWT. An unknown error code refuses it too, because only an active
-/// session is accepted.
+/// Interprets the error code of a 401 response. An unknown code also rejects the JWT, because only
+/// active sessions are accepted.
 fn ended(code: String) -> Said {
     match code.as_str() {
         "api_key_missing" | "api_key_invalid" => Said::KeyRefused,

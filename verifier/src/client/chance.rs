@@ -11,26 +11,26 @@ pub(super) fn nonce() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<16>())
 }
 
-/// A random number below `bound`; 0 if `bound` is 0.
+/// Returns a random number below `bound`, or 0 if `bound` is 0.
 pub(super) fn below(bound: usize) -> usize {
     let drawn = usize::from_ne_bytes(bytes());
     drawn.checked_rem(bound).unwrap_or(0)
 }
 
-/// Shuffles a slice. Every order is equally likely.
+/// Shuffles a slice uniformly.
 pub(super) fn shuffle<T>(all: &mut [T]) {
     for last in (1..all.len()).rev() {
         all.swap(last, below(last + 1));
     }
 }
 
-/// A random part of a duration.
+/// Returns a random duration between zero and `duration`.
 pub(super) fn part_of(duration: Duration) -> Duration {
     let micros = usize::try_from(duration.as_micros()).unwrap_or(usize::MAX);
     Duration::from_micros(u64::try_from(below(micros)).unwrap_or(u64::MAX))
 }
 
-/// A random time between half of a duration and all of it.
+/// Returns a random duration between `duration / 2` and `duration`.
 pub(super) fn about(duration: Duration) -> Duration {
     duration / 2 + part_of(duration / 2)
 }

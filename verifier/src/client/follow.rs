@@ -14,29 +14,25 @@ use crate::{Fact, StaleMode};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest heartbeat interval that the verifier waits for, whatever a node promises.
+/// Caps the heartbeat interval that a node announces.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(20);
-/// An acknowledgement that no caller waits for is sent after a random time between half of this many
-/// heartbeat intervals and all of them. It then covers all revocations of that time.
+/// The maximum delay of a non-urgent acknowledgement, in heartbeat intervals. One acknowledgement
+/// covers all revocations received during the delay.
 const ACK_HEARTBEATS: u32 = 16;
-/// How much longer than its patience the verifier keeps a silent stream while no node is better.
+/// How long a silent stream stays open past its timeout if no better node is found.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The pause after a failed acknowledgement: a random time between half of this and all of it.
 const ACK_RETRY: Duration = Duration::from_secs(1);
-/// How many revocations to request for a page of the list: as many as a node allows.
+/// The largest page size that nodes allow for the revocation list.
 const PAGE_LIMIT: &str = "1000";
-/// How many pages the list may have; a node keeps at most 2,000,000 revocations.
+/// The maximum number of list pages. A node stores at most 2,000,000 revocations.
 const PAGES_MAX: usize = 10_000;
-/// How often the list may fail before the verifier tries another node.
+/// The number of failed list fetches after which the verifier tries another node.
 const LISTS_MAX: u32 = 20;
-/// The pause after a failed list: a random time between half of this and all of it.
 const LIST_RETRY: Duration = Duration::from_millis(200);
-/// How long to wait for room in the memory before the list is fetched again.
+/// The delay before fetching the list again when the revocation memory is full.
 const FULL_PAUSE: Duration = Duration::from_secs(10);
-/// The longest patience with heartbeats that renew nothing. The patience grows while no node is
-/// better.
+/// Caps the lease renewal timeout, which doubles with each failover until a node renews the lease.
 const SILENCE_TIMEOUT_MAX: Duration = Duration::from_secs(8);
-/// The longest response to an acknowledgement, in bytes.
 const ACKED_MAX_BYTES: usize = 64 * 1024;
 
 /// Follows the feed indefinitely, failing over between nodes.
@@ -51,8 +47,8 @@ pub(super) async fn follow(shared: Shared, nodes: Arc<[Arc<str>]>, stale: StaleM
     };
     loop {
         let node = nodes.current().clone();
-        // When a node fails, the next one gets all its verifiers at once. A verifier that gave up
-        // early would only add its request to the queue of another node.
+        // Allow extra time while the lease lasts. When a node fails, all of its verifiers reconnect
+        // at once, and giving up early would only add load to another node.
         let lease_left = follow.shared.common.lease_left().unwrap_or_default();
         follow.head = nodes.head().max(lease_left / 2).min(HEAD_MAX);
         let why = follow.attend(&node, &mut nodes).await;
@@ -61,7 +57,7 @@ pub(super) async fn follow(shared: Shared, nodes: Arc<[Arc<str>]>, stale: StaleM
     }
 }
 
-/// Passes the news of the tracker on to the watches, the counters and the observer.
+/// Returns a callback that forwards tracker updates to the watches, counters, and observer.
 fn teller(shared: Shared) -> impl FnMut(News<'_>) + Send {
     let common = shared.common;
     move |news| match news {
@@ -96,15 +92,13 @@ struct Follow {
     shared: Shared,
     stale: StaleMode,
     tracker: Tracker,
-    /// How many nodes were left because their heartbeats renewed nothing. Reset by a heartbeat that
-    /// renews.
+    /// The number of failovers from stale nodes since a heartbeat last renewed the lease.
     not_fresh: u32,
-    /// How long a node may take for the head of a response.
     head: Duration,
 }
 
 impl Follow {
-    /// Follows one node until it is lost.
+    /// Follows one node until the connection fails, and returns the reason.
     async fn attend(&mut self, node: &Arc<str>, nodes: &mut Nodes) -> Loss {
         let mut open = match self.begin(node).await {
             Ok(open) => open,
@@ -146,7 +140,7 @@ impl Follow {
         Ok(Open::new(node.clone(), response, self.now_us()))
     }
 
-    /// Fetches the whole list, before there is a stream.
+    /// Fetches the entire revocation list before the stream is opened.
     async fn list(&mut self, node: &Arc<str>) -> Result<(), Loss> {
         if self.tracker.is_full() {
             wait::sleep(FULL_PAUSE).await;
@@ -160,7 +154,6 @@ impl Follow {
         }
     }
 
-    /// Requests the next page of the list.
     fn page(&mut self, node: &str, pages: &Pages) -> Result<UnderWay, Loss> {
         let nonce = self.asked();
         let mut query = vec![("limit", PAGE_LIMIT), ("nonce", nonce.as_str())];
@@ -182,7 +175,7 @@ impl Follow {
         pages: &mut Pages,
     ) -> Result<bool, Loss> {
         let page = self.tracker.list(&good(answer)?.body).map_err(loss)?;
-        // The page may come from another cluster, which has other keys.
+        // The page may come from a different cluster with different keys.
         self.shared.look_for_keys();
         pages.count += 1;
         pages.received += page.revocations;
@@ -282,12 +275,12 @@ impl Follow {
         Ok(())
     }
 
-    /// Starts what is due and not yet in progress.
+    /// Starts or schedules any acknowledgement or list fetch that is due.
     fn plan(&mut self, open: &mut Open) -> Result<(), Loss> {
         match self.tracker.ack_due() {
             AckDue::Now if !open.ack_failed => self.acknowledge(open)?,
-            // Wait a random time. If many verifiers acknowledged at once, that would delay the same
-            // revocation on its way to others.
+            // Add jitter, because simultaneous acknowledgements from many verifiers would delay
+            // delivery of the revocation to the rest.
             AckDue::Lazily if !open.ack_at.is_set() => open
                 .ack_at
                 .set(chance::about(open.heartbeat * ACK_HEARTBEATS)),
@@ -319,8 +312,8 @@ impl Follow {
         Ok(())
     }
 
-    /// Processes the response to an acknowledgement. A failed one is repeated after a pause. It may
-    /// fail, for example, if a proxy sends it to a node that cannot reach the node of the stream.
+    /// Records a successful acknowledgement or schedules a retry. An acknowledgement can fail if,
+    /// for example, a proxy routes it to a node that cannot reach the node serving the stream.
     fn acked(&mut self, answer: Result<HttpResponse, Loss>, open: &mut Open) {
         match good(answer).and_then(|answer| self.tracker.acknowledged(&answer.body).map_err(loss))
         {
@@ -336,8 +329,8 @@ impl Follow {
         }
     }
 
-    /// Processes a page of the list while the stream continues. A failed list is begun again, at
-    /// most [`LISTS_MAX`] times.
+    /// Processes a list page while the stream is open. A failed fetch restarts from the first page,
+    /// up to [`LIST_ATTEMPTS_MAX`] times.
     fn paged(&mut self, answer: Result<HttpResponse, Loss>, open: &mut Open) -> Result<(), Loss> {
         match self.take_page(answer, &mut open.pages) {
             Ok(true) => open.lists_failed = 0,
@@ -358,8 +351,7 @@ impl Follow {
         Ok(())
     }
 
-    /// Checks what changes with time: the age of the newest anchor, and whether heartbeats renew
-    /// anything.
+    /// Refreshes the anchor if it is too old, and checks that heartbeats still renew the lease.
     fn look(&mut self, open: &mut Open, nodes: &Nodes) -> Result<(), Loss> {
         open.looked();
         let old = self
@@ -387,7 +379,6 @@ impl Follow {
         }
     }
 
-    /// Whether the node's heartbeats have renewed nothing for too long.
     fn renews_nothing(&self, open: &Open) -> bool {
         let renewed_us = self
             .tracker
@@ -400,9 +391,9 @@ impl Follow {
         Duration::from_micros(self.now_us().saturating_sub(renewed_us)) > time_limit
     }
 
-    /// Whether the age of our knowledge has reached five eighths of `max_staleness`. A node that
-    /// is cut off reports this only when it is stale, and then we are stale too. So the verifier
-    /// must find another node before that.
+    /// Returns whether the lease is older than five eighths of `max_staleness`. A partitioned node
+    /// reports no problem until it is stale, when the verifier is stale too, so failover must start
+    /// earlier.
     fn grows_old(&self, open: &Open) -> bool {
         let now = self.shared.common.core.reading();
         self.shared.common.core.lease().is_some_and(|lease| {
@@ -411,7 +402,7 @@ impl Follow {
         })
     }
 
-    /// Cleans up after a lost node, and returns how to continue with the next one.
+    /// Cleans up after a disconnect. The returned reason determines the backoff.
     fn leave(&mut self, node: Arc<str>, why: Loss) -> Left {
         self.tracker.closed();
         self.shared
@@ -424,7 +415,7 @@ impl Follow {
                 self.shared.common.say(&Fact::KeyRefused { node, status });
                 return Left::Refused;
             }
-            // The node may have refused the position.
+            // The node may have rejected the position.
             Loss::Status(400) => self.tracker.forget_position(),
             _ => {}
         }
@@ -437,10 +428,10 @@ impl Follow {
         left
     }
 
-    /// Publishes the status, and wakes those who wait for a fresh verifier.
+    /// Publishes the status and wakes callers that are waiting for readiness.
     fn show(&self) {
         let (subscriber, position) = (self.tracker.subscriber(), self.tracker.position());
-        // This runs for each message, so it allocates only for another stream or cluster.
+        // This runs for every message, so allocate only when the stream or cluster changes.
         self.shared.common.board.show(|shown| {
             if shown.subscriber.as_ref() != subscriber {
                 shown.subscriber = subscriber.cloned();
@@ -454,7 +445,7 @@ impl Follow {
         self.shared.look();
     }
 
-    /// Returns a new nonce, for a request that leaves now.
+    /// Generates and registers a nonce for a request that is about to be sent.
     fn asked(&mut self) -> String {
         let nonce = chance::nonce();
         self.tracker.asked(&nonce);

@@ -9,27 +9,24 @@ use reqwest::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, Header
 use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url};
 use std::time::Duration;
 
-/// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the head of a response may take while there are nodes that were not tried. A healthy
-/// node answers at once, and two nodes that hang must not cost a verifier its freshness. The time
-/// doubles with every round in which no node was useful.
+/// The initial timeout for response headers. It is short so that two unresponsive nodes cannot make
+/// the verifier stale, and it doubles after each round in which every node fails.
 pub(super) const HEAD_MIN: Duration = Duration::from_millis(500);
-/// The longest time for the head of a response.
 pub(super) const HEAD_MAX: Duration = Duration::from_secs(4);
-/// How long a whole response may take.
+/// The timeout for a response, including its body.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The scopes of revocations that this verifier knows. A node leaves out others that are newer than
-/// this header, because a verifier closes a stream that it cannot read.
+/// Lists the revocation scopes that this verifier supports. Nodes omit newer scopes, because a
+/// verifier closes a stream that it cannot parse.
 const SCOPES: (&str, &str) = ("curfew-scopes", "session, user, all, key, change");
 
-/// An API key, as a header value that logs do not show.
+/// An `Authorization` header value, marked sensitive to keep it out of logs.
 #[derive(Clone)]
 pub(crate) struct ApiKeyHeader(HeaderValue);
 
 impl ApiKeyHeader {
-    /// `None` if the text cannot be an API key, which has only visible ASCII characters.
+    /// Returns `None` if the key is empty or contains anything but visible ASCII.
     pub(crate) fn read(text: &str) -> Option<Self> {
         let visible = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let mut header =
@@ -39,14 +36,13 @@ impl ApiKeyHeader {
     }
 }
 
-/// The HTTP client, with the API key.
 #[derive(Clone)]
 pub(super) struct Http {
     client: Client,
     api_key: ApiKeyHeader,
 }
 
-/// A complete response.
+/// A fully buffered response.
 pub(super) struct HttpResponse {
     pub(super) status: u16,
     /// Whether the node reports that it is stale.
@@ -76,8 +72,7 @@ impl Http {
         Ok(Self { client, api_key })
     }
 
-    /// Sends a GET request. The response has at most `max_bytes` and any status, and its head must
-    /// arrive within `head`.
+    /// Sends an authenticated GET request and returns the response regardless of its status.
     pub(super) async fn get(
         &self,
         url: Url,
@@ -87,7 +82,7 @@ impl Http {
         whole(self.with_key(self.client.get(url)), max_bytes, head).await
     }
 
-    /// Like `get`, without the API key, for what is public.
+    /// Like `get`, but without the API key.
     pub(super) async fn get_public(
         &self,
         url: Url,
@@ -114,7 +109,7 @@ impl Http {
         .await
     }
 
-    /// Opens a stream, a response whose body does not end. Its head must arrive within `head`.
+    /// Opens an event stream. Only the response headers have a timeout.
     pub(super) async fn stream(&self, url: Url, head: Duration) -> Result<Response, Loss> {
         let request = self
             .with_key(self.client.get(url))
@@ -152,7 +147,6 @@ async fn read(
     max_bytes: usize,
     head: Duration,
 ) -> Result<HttpResponse, Loss> {
-    // `no-cache` keeps a cache from answering with a stored response.
     let sent = request.header(CACHE_CONTROL, "no-cache, no-store").send();
     let mut response = wait::within(head, sent)
         .await
@@ -175,7 +169,7 @@ async fn read(
     })
 }
 
-/// The meaning of an error, without its text, which may contain the URL.
+/// Classifies an error. Its message is discarded because it may contain the URL.
 pub(super) fn lost(error: &reqwest::Error) -> Loss {
     if error.is_timeout() {
         Loss::TimedOut

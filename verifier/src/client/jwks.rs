@@ -10,11 +10,9 @@ use crate::{Fact, JWKS_MAX_BYTES, feed};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the key set is fetched if there is no other reason.
 const AGAIN: Duration = Duration::from_secs(300);
-/// The pause after a failure. It doubles with every further failure.
+/// The initial retry delay, which doubles after each failure.
 const RETRY_MIN: Duration = Duration::from_millis(200);
-/// The longest pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Keeps the key set up to date indefinitely. Refresh requests that arrive during a fetch are
@@ -37,7 +35,7 @@ pub(super) async fn keep(shared: Shared, nodes: Arc<[Arc<str>]>) {
             AGAIN
         } else {
             let pause = retry;
-            // Retry sooner while there is no key, because every JWT is refused then.
+            // Retry sooner if there are no keys, because every JWT is being rejected.
             let retry_max = if shared.common.core.keys().is_empty() {
                 PAUSE_MAX
             } else {
@@ -53,13 +51,12 @@ pub(super) async fn keep(shared: Shared, nodes: Arc<[Arc<str>]>) {
     }
 }
 
-/// The result of a fetch.
 #[derive(Clone, Copy)]
 enum Fetched {
-    /// The key set was stored; it has this many keys.
+    /// A key set with this many keys was stored.
     Keys(usize),
-    /// The key set of a stale node was stored; it has this many keys, and may lack some. That is
-    /// better than none, but it must be fetched again soon.
+    /// A key set with this many keys was stored, but it came from a stale node. It may be
+    /// incomplete and must be fetched again soon.
     OfStale(usize),
     /// The keys changed during the fetch. The response may be older than the change, or come from
     /// another cluster.
@@ -68,15 +65,14 @@ enum Fetched {
     Nothing,
 }
 
-/// Fetches the key set from the node that is followed, or else from any other. The followed node
-/// has the new keys when it reports a change. The keys of a stale node may lack some, so they are
-/// used only if there are none yet.
+/// Fetches the key set, trying the followed node first because it has any keys that it announced. A
+/// stale node's set may be incomplete, so it is used only if the verifier has no keys.
 async fn fetch(shared: &Shared, nodes: &[Arc<str>], head: Duration) -> Fetched {
     let (core, mut stale) = (&shared.common.core, None);
     let changes = core.key_changes();
     for node in shared.order(nodes) {
-        // Ask for the keys of all algorithms. While the algorithm changes, JWTs of the old one are
-        // still valid.
+        // Request keys for all algorithms, because old JWTs remain valid after the algorithm
+        // changes.
         let Ok(url) = url(node, "/.well-known/jwks.json", &[("alg", "all")]) else {
             continue;
         };

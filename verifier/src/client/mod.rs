@@ -35,7 +35,7 @@ pub(crate) use url::{AddressError, address};
 /// How often the follower checks freshness and keys while the verifier is stale, or while keys are
 /// being fetched.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest pause between two of these checks.
+/// The maximum interval between freshness checks.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Follows the revocation feed for a [`Verifier`](crate::Verifier). The caller must run it in a
@@ -53,12 +53,12 @@ pub struct Follower {
     alive: watch::Receiver<()>,
 }
 
-/// What a verifier has of its follower.
+/// A verifier's handle to its follower.
 pub(crate) struct FollowerLink {
-    /// The way to ask a node about a JWT, for `StaleMode::AskANode`.
+    /// Present only with `StaleMode::AskANode`.
     pub(crate) asks: Option<Asks>,
     pub(crate) ready: watch::Receiver<bool>,
-    /// The follower ends when this is dropped.
+    /// Dropping this sender stops the follower.
     pub(crate) _alive: watch::Sender<()>,
 }
 
@@ -131,7 +131,7 @@ impl fmt::Debug for Follower {
     }
 }
 
-/// Tells the waiting callers that the follower has ended, however it ends.
+/// Notifies waiting callers when the follower stops for any reason.
 struct End(Arc<Common>);
 
 impl Drop for End {
@@ -140,8 +140,7 @@ impl Drop for End {
     }
 }
 
-/// Checks freshness and missing keys: whenever time may have changed them, and whenever another
-/// task asks for it.
+/// Checks freshness and pending key fetches, both periodically and on request.
 async fn look(shared: &Shared) {
     loop {
         shared.look();

@@ -1,29 +1,27 @@
-//! Selects the node to follow and the backoff before trying the next one. Pure, except for random
-//! numbers.
+//! Selects the node to follow and the backoff before trying the next one.
 
 use super::chance;
 use super::http::{HEAD_MAX, HEAD_MIN};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest pause while the other nodes are tried once. Without it, all verifiers of a lost node
-/// would connect to the next node at the same moment.
+/// The maximum delay during the first round of attempts. It keeps a failed node's verifiers from
+/// all reconnecting at the same time.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
-/// The pause after each node has failed once. It doubles with every further failure.
+/// The backoff once every node has failed. It doubles with each additional failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The longest pause. When all nodes come back at once, valid JWTs are still refused for this long.
+/// The maximum backoff. After a full outage, valid JWTs may be rejected for this much longer.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The pause after each node has refused the API key. It doubles too.
+/// The initial backoff once every node has rejected the API key.
 const REFUSED_MIN: Duration = Duration::from_secs(10);
-/// The longest pause after a refused API key.
 const REFUSED_MAX: Duration = Duration::from_secs(60);
-/// The verifier looks for a better node when three heartbeats in a row are missing or renew nothing,
-/// but not before this time, unless `max_staleness` is too short for that.
+/// The minimum time without a lease renewal before the verifier looks for a better node. A short
+/// `max_staleness` overrides it.
 pub(super) const SILENCE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// How late any heartbeat may be.
+/// A heartbeat is always allowed to be this late.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
-/// The order of the nodes, and the number of failures since a node was useful.
+/// Rotates through the nodes and counts consecutive failures.
 #[derive(Debug)]
 pub(super) struct Nodes {
     addresses: Vec<Arc<str>>,
@@ -34,20 +32,16 @@ pub(super) struct Nodes {
     refused: u32,
 }
 
-/// Why the verifier left a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Left {
-    /// The node failed.
     Failed,
-    /// The node refused the API key.
     Refused,
     /// The node works, but another one may be fresher.
     NotFresh,
 }
 
 impl Nodes {
-    /// Puts the nodes into a random order. So the verifiers do not all follow the same node, and do
-    /// not all change to the same next one.
+    /// Shuffles the nodes so that verifiers are spread evenly, both initially and after a failover.
     pub(super) fn new(mut addresses: Vec<Arc<str>>) -> Self {
         chance::shuffle(&mut addresses);
         Self {
@@ -63,24 +57,22 @@ impl Nodes {
         &self.addresses[self.at]
     }
 
-    /// All nodes in the order in which they are tried. The current one is the last.
+    /// Returns all nodes in the order they are tried, ending with the current one.
     pub(super) fn in_turn(&self) -> Vec<Arc<str>> {
         let mut nodes = self.addresses.clone();
         nodes.rotate_left(self.at + 1);
         nodes
     }
 
-    /// Makes this node the next one.
+    /// Selects `node` as the next failover target.
     pub(super) fn prefer(&mut self, node: &str) {
         self.better = self.addresses.iter().position(|known| **known == *node);
     }
 
-    /// The current node was useful, so earlier failures are forgotten.
     pub(super) fn of_use(&mut self) {
         (self.failed, self.refused) = (0, 0);
     }
 
-    /// How long the current node may take for the head of a response.
     pub(super) fn head(&self) -> Duration {
         let rounds = self.failed
             / u32::try_from(self.addresses.len())
@@ -89,7 +81,7 @@ impl Nodes {
         HEAD_MIN.saturating_mul(1 << rounds.min(8)).min(HEAD_MAX)
     }
 
-    /// Selects the next node, and returns the pause before it is tried.
+    /// Selects the next node and returns the delay before connecting to it.
     pub(super) fn next(&mut self, left: Left) -> Duration {
         let in_turn = (self.at + 1) % self.addresses.len();
         self.at = self.better.take().unwrap_or(in_turn);
@@ -106,7 +98,7 @@ impl Nodes {
         }
     }
 
-    /// The pause is short until each node was tried once.
+    /// Returns a short delay until every node has been tried, then backs off exponentially.
     fn pause(&self, times: u32, min: Duration, max: Duration) -> Duration {
         let nodes = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
         match times.checked_sub(nodes) {
@@ -116,9 +108,9 @@ impl Nodes {
     }
 }
 
-/// How long a node may send nothing that keeps the verifier fresh. After half of `max_staleness`,
-/// the verifier looks for another node, while its lease is still valid. But it always waits for a
-/// heartbeat that is only late.
+/// Returns how long to wait for a lease renewal before looking for another node. The timeout is
+/// capped at half of `max_staleness` so that failover starts while the lease is valid, but it
+/// always allows for a late heartbeat.
 pub(super) fn time_limit(heartbeat: Duration, max_staleness: Duration) -> Duration {
     (heartbeat * 3)
         .max(SILENCE_TIMEOUT_MIN)

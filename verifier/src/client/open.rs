@@ -11,54 +11,47 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The largest age of the newest anchor before the verifier asks for another one.
+/// The verifier requests a new anchor before its newest one exceeds this age.
 const ANCHOR_AGAIN: Duration = Duration::from_secs(30);
-/// The verifier checks what changes with time after each heartbeat. Without a heartbeat, it repeats
-/// that check after this time.
+/// The health check runs after every heartbeat, or at this interval if none arrives.
 const CHECK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// A request that runs concurrently with the stream.
 pub(super) type UnderWay<T = Result<HttpResponse, Loss>> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// The progress of fetching the list.
+/// The progress of a revocation list fetch.
 #[derive(Default)]
 pub(super) struct Pages {
     /// The cursor of the next page.
     pub(super) cursor: Option<String>,
     pub(super) count: usize,
-    /// How many revocations the pages had.
     pub(super) received: usize,
 }
 
-/// An open stream. At most one acknowledgement and one page of the list are in progress.
+/// An open stream, with at most one acknowledgement and one page request in flight.
 pub(super) struct Open {
     pub(super) node: Arc<str>,
     response: Response,
-    /// When the stream was opened: the boot clock, in microseconds.
+    /// The boot clock time at which the stream was opened.
     pub(super) opened_us: u64,
-    /// Whether `hello` has arrived.
     pub(super) greeted: bool,
-    /// The heartbeat interval that the node promises.
+    /// The interval announced by the node.
     pub(super) heartbeat: Duration,
-    /// How long the stream may be silent, or renew nothing.
+    /// How long the stream may go without an event or a lease renewal.
     pub(super) time_limit: Duration,
-    /// Rings when the stream has been silent for too long.
     pub(super) silence: Alarm,
-    /// Whether `silence` has rung since the last event.
+    /// Whether `silence_timer` has fired since the last event.
     pub(super) is_silent: bool,
-    /// The search for a better node, while the stream is silent or does not keep the verifier fresh.
+    /// The search for a better node, which runs while the stream is unhealthy.
     pub(super) search: Option<UnderWay<Arc<str>>>,
     look: Alarm,
     pub(super) anchor_life: Duration,
     pub(super) ack: Option<UnderWay>,
-    /// When the next acknowledgement is due.
     pub(super) ack_at: Alarm,
-    /// Whether the last acknowledgement failed. The next one then waits for `ack_at`, however
-    /// urgent it is.
+    /// Whether the last acknowledgement failed. If so, even an urgent one waits for `ack_timer`.
     pub(super) ack_failed: bool,
     pub(super) page: Option<UnderWay>,
     pub(super) pages: Pages,
-    /// When to begin the list again.
     pub(super) list_at: Alarm,
     pub(super) lists_failed: u32,
 }
@@ -89,14 +82,13 @@ impl Open {
         }
     }
 
-    /// Call this after a check of what changes with time.
     pub(super) fn looked(&mut self) {
         self.look.set(CHECK_INTERVAL);
     }
 
-    /// Waits for the next event. If several things happen at once, the next calls return the
-    /// others, so nothing is lost. The stream comes before all that judges it: after a pause of this
-    /// process, its bytes are there and all alarms are due.
+    /// Waits for the next event. Simultaneous events are returned by later calls. The stream is
+    /// polled before the health checks, because after a process pause every timer has expired even
+    /// though data is waiting.
     pub(super) async fn next(&mut self) -> Happened {
         if !self.look.is_set() {
             self.look.set(CHECK_INTERVAL);

@@ -14,28 +14,26 @@ use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause before the nodes are asked. In it, a process that was paused reads what has arrived.
-/// It doubles with every round in which no node was better.
+/// The initial delay before probing, which lets a resumed process read its buffered data first. It
+/// doubles after each round that finds no better node.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// The longest pause between two rounds.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
-/// How late a wait may end in a process that has enough processor time.
+/// If a sleep overshoots by more than this, the process is starved of CPU.
 const LATE_MAX: Duration = Duration::from_millis(100);
 /// How far ahead of the verifier a node must be to count as better, and how long the stream then
 /// has to recover. The margin is needed because nodes become fresh at different times after an
 /// election.
 const MARGIN: Duration = Duration::from_millis(250);
 
-/// What a node says about its own freshness. It decides only which node is followed, and renews no
-/// lease.
+/// A node's reported freshness. It is used only to select a node, never to renew the lease.
 #[derive(Deserialize)]
 struct NodeFreshness {
     fresh: bool,
     staleness_ms: u64,
 }
 
-/// Returns the address of a better node, as soon as there is one. `nodes` ends with the address that
-/// is followed.
+/// Probes until it finds a better node, and returns its address. The current node must be last in
+/// `nodes`.
 pub(super) async fn better_node(
     shared: Shared,
     nodes: Vec<Arc<str>>,
@@ -43,12 +41,12 @@ pub(super) async fn better_node(
 ) -> Arc<str> {
     let (mut pause, mut head) = (PAUSE_MIN, HEAD_MIN);
     loop {
-        // A process that lacks processor time must still leave a dead node in the end.
+        // Even a CPU-starved process must eventually abandon a dead node.
         let is_overdue = pause == PAUSE_MAX;
         if wakes_in_time(&shared, chance::about(pause)).await || is_overdue {
-            // The followed address counts too: only the connection may be broken, or a load balancer
-            // may have other nodes. But it probably hangs, so it is spared while there is a lease to
-            // save.
+            // The current address is also a candidate, because only the connection may be broken,
+            // or it may be a load balancer. It is likely to hang, though, so skip it while the
+            // lease is valid.
             let spares_own = nodes.len() > 1 && shared.common.is_fresh();
             let asked = &nodes[..nodes.len() - usize::from(spares_own)];
             if let Some(node) = first_better(&shared, asked, position.as_deref(), head).await {
@@ -66,8 +64,8 @@ pub(super) async fn better_node(
     }
 }
 
-/// Waits, and returns whether the wait has ended in time. If not, this process is the slow one, and
-/// more requests or a new stream would only make it slower.
+/// Sleeps and returns whether it woke up on time. If not, this process is overloaded, and more
+/// requests or a new stream would only make it slower.
 async fn wakes_in_time(shared: &Shared, pause: Duration) -> bool {
     let now = || Duration::from_micros(shared.common.core.reading().boot_us);
     let due = now() + pause;
@@ -91,7 +89,7 @@ async fn first_better<'a>(
     None
 }
 
-/// Requests the shortest page of the list, for its pulse.
+/// Reads a node's freshness from a minimal page of the revocation list.
 async fn ask(
     shared: &Shared,
     node: &str,
@@ -107,8 +105,8 @@ async fn ask(
         .filter(|_| answer.status == 200)
 }
 
-/// Whether the node knew more than the verifier knows now. Both ages count at the moment of the
-/// request: if this process is slow, the response is as late as the heartbeats are.
+/// Returns whether the node is fresher than the verifier. They are compared at the time of the
+/// request, because a slow process receives the response as late as its heartbeats.
 fn is_better(shared: &Shared, node: &NodeFreshness, asked: Reading) -> bool {
     let age = Duration::from_millis(node.staleness_ms);
     let is_older = |lease: Lease| Duration::from_micros(lease.age_us(asked)) > age + MARGIN;

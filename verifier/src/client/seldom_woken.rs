@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// Polls `future` only when it was woken itself. `select!` alone polls all its branches for each
-/// message of the stream, with a lock or a timer in each of them.
+/// Polls `future` only after its own waker has fired. A plain `select!` would poll every branch for
+/// each stream message, and each poll touches a lock or a timer.
 pub(super) async fn seldom_woken<T>(future: impl Future<Output = T>) -> T {
     let own = Arc::new(OwnWaker {
         is_woken: AtomicBool::new(true),

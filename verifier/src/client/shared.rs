@@ -6,19 +6,18 @@ use crate::common::Common;
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
-/// The state that the concurrent tasks of a follower share.
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) common: Arc<Common>,
     pub(super) http: Http,
     /// Notified when the key set must be fetched.
     pub(super) keys_wanted: Arc<Notify>,
-    /// Whether the verifier has been fresh and has had keys.
+    /// Set once the verifier is fresh and has keys.
     pub(super) ready: Arc<watch::Sender<bool>>,
 }
 
 impl Shared {
-    /// Checks whether the verifier is fresh, and wakes those who wait for it.
+    /// Checks freshness and wakes callers that are waiting for readiness.
     pub(super) fn look(&self) {
         if self.common.note_freshness()
             && !*self.ready.borrow()
@@ -28,7 +27,6 @@ impl Shared {
         }
     }
 
-    /// Starts a fetch of the key set, if there is a reason.
     pub(super) fn look_for_keys(&self) {
         if self.common.core.keys_wanted() {
             self.keys_wanted.notify_one();
@@ -37,7 +35,7 @@ impl Shared {
         }
     }
 
-    /// Every node once: first the one that is followed, then the others, from a random one on.
+    /// Returns the followed node first, then the others starting at a random offset.
     pub(super) fn order<'a>(&self, nodes: &'a [Arc<str>]) -> impl Iterator<Item = &'a Arc<str>> {
         let followed = self.common.board.shown().node;
         let first = followed.and_then(|followed| nodes.iter().find(|node| **node == followed));

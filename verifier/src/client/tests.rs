@@ -27,7 +27,7 @@ const EVENT_TIMEOUT_MS: u64 = 20_000;
 /// The virtual time that passes in one step.
 const STEP_MS: u64 = 5;
 
-/// A service with a verifier, and the nodes of its cluster.
+/// A verifier connected to a cluster of mock nodes.
 struct Service {
     verifier: Verifier,
     facts: Receiver<Fact>,
@@ -74,7 +74,7 @@ impl Service {
         self.runtime.block_on(bounded).expect("the follower hangs")
     }
 
-    /// Lets one step of virtual time pass, and lets the follower react.
+    /// Advances virtual time by one step and runs the follower.
     fn step(&self) {
         self.clock.pass_ms(STEP_MS);
         virtual_time::advance(Duration::from_millis(STEP_MS));
@@ -83,7 +83,7 @@ impl Service {
         self.run(virtual_time::settle());
     }
 
-    /// Lets virtual time pass until `check` returns a value. Returns `None` on a timeout.
+    /// Advances virtual time until `check` returns a value. Returns `None` on timeout.
     fn step_until<T>(&self, mut check: impl FnMut() -> Option<T>) -> Option<T> {
         (0..EVENT_TIMEOUT_MS / STEP_MS).find_map(|_| {
             check().or_else(|| {
@@ -93,13 +93,13 @@ impl Service {
         })
     }
 
-    /// Lets virtual time pass, and returns all facts that the test has not seen yet.
+    /// Advances virtual time and returns all unread events.
     fn facts_after_ms(&self, ms: u64) -> Vec<Fact> {
         (0..ms / STEP_MS).for_each(|_| self.step());
         self.facts.try_iter().collect()
     }
 
-    /// Waits for a fact that `wanted` takes.
+    /// Waits for an event for which `matcher` returns a value.
     #[track_caller]
     fn wait<T>(&self, what: &str, wanted: impl Fn(&Fact) -> Option<T>) -> T {
         let mut seen = Vec::new();
@@ -112,7 +112,7 @@ impl Service {
         found.unwrap_or_else(|| panic!("no {what} in {seen:?}; {:?}", self.verifier.status()))
     }
 
-    /// Waits for the next connection, and returns the number of its node.
+    /// Waits for the next connection and returns the node's index.
     #[track_caller]
     fn connected(&self) -> usize {
         let address = self.wait("connection", |fact| {
@@ -139,12 +139,11 @@ impl Service {
         assert_eq!(ready, Some(true), "{:?}", self.verifier.status());
     }
 
-    /// A JWT that was issued at the start of the test.
+    /// Returns a JWT issued at the start of the test.
     fn jwt(&self, byte: u8) -> String {
         jwt(&self.signer, byte)
     }
 
-    /// The verdict of `verify_async`.
     fn verdict(&self, jwt: &str) -> Result<Verified, Refused> {
         self.run(self.verifier.verify_async(jwt))
     }
@@ -178,7 +177,7 @@ impl Loopback {
     }
 }
 
-/// A builder for a verifier of these nodes, and the facts that the verifier will report.
+/// Returns a builder for `nodes` and a receiver for the verifier's events.
 fn observed_builder(nodes: &[MockNode], clock: Arc<dyn Clock>) -> (Builder, Receiver<Fact>) {
     let (sender, facts) = channel();
     let builder = Verifier::builder()
@@ -194,7 +193,7 @@ fn jwt(signer: &Signer, byte: u8) -> String {
     signer.jwt(&claims(session(byte), "ada", 5))
 }
 
-/// How many requests all nodes together got for a path.
+/// Counts the requests for `path` across all nodes.
 fn asked(nodes: &[MockNode], path: &str) -> usize {
     nodes.iter().map(|node| node.asked(path).len()).sum()
 }
@@ -365,8 +364,8 @@ fn broken_connection_to_the_only_node_is_replaced() {
     service.connected();
 }
 
-/// If a verifier leaves a healthy node, each confirmed revocation must wait until the verifier's
-/// lease has ended.
+/// An unnecessary failover would make confirmed revocations wait for the verifier's lease to
+/// expire.
 #[test]
 fn node_with_rare_heartbeats_is_kept() {
     let service = Service::with_nodes(2, |node| node.beats_every(Duration::from_millis(1_200)));

@@ -8,11 +8,11 @@ use rustls::{CertificateError, Error, InvalidMessage, RootCertStore};
 use std::io;
 use std::sync::Arc;
 
-/// The names of a certificate that an error repeats at most.
+/// The maximum number of certificate names listed in an error.
 const NAMES_MAX: usize = 5;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The trusted CAs: those in this PEM, or else those of the operating system.
+/// The trusted CAs as PEM, or `None` to use the operating system's CAs.
 #[derive(Clone, Default)]
 pub(crate) struct Trust(Option<Vec<u8>>);
 
@@ -29,14 +29,14 @@ impl Trust {
         match &self.0 {
             Some(pem) => Ok(client.tls_certs_only(ca_certificates(pem).ok_or(BuildError::Ca)?)),
             None if nodes.iter().any(|node| node.starts_with("https:")) => Ok(client),
-            // Do not read the CAs of the operating system: a container may have none, and each
-            // verifier would keep a copy.
+            // Skip loading the system CAs, because a container may have none and each verifier
+            // would hold a copy.
             None => Ok(client.tls_certs_only([])),
         }
     }
 }
 
-/// The usable certificates in `pem`; `None` if `pem` has no usable one.
+/// Returns the usable certificates in `pem`, or `None` if there are none.
 #[must_use]
 pub fn ca_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
     // Strip any byte order mark. Otherwise the parser would not recognize the first line and would
@@ -45,7 +45,7 @@ pub fn ca_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
     let certificates: Vec<CertificateDer<'_>> = CertificateDer::pem_slice_iter(pem)
         .collect::<Result<_, _>>()
         .ok()?;
-    // The HTTP client would refuse a damaged certificate without saying what is wrong.
+    // Filter out corrupt certificates, which the HTTP client would reject with an unhelpful error.
     let is_usable =
         |certificate: &CertificateDer<'_>| RootCertStore::empty().add(certificate.clone()).is_ok();
     let usable = certificates
@@ -55,7 +55,7 @@ pub fn ca_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
     Some(usable.collect()).filter(|usable: &Vec<_>| !usable.is_empty())
 }
 
-/// The TLS fault that caused an error of an HTTP client, if one did.
+/// Returns the TLS failure that caused an HTTP client error, if any.
 #[must_use]
 pub fn tls_fault(error: &(dyn std::error::Error + 'static)) -> Option<TlsFault> {
     rustls_error(error).map(|error| match error {
@@ -73,7 +73,7 @@ fn rustls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a 
         if let Some(found) = error.downcast_ref() {
             return Some(found);
         }
-        // `source` of an I/O error skips the error inside it, so look at that one first.
+        // `io::Error::source` skips the wrapped error, so use `get_ref` instead.
         next = match error
             .downcast_ref::<io::Error>()
             .and_then(io::Error::get_ref)
@@ -110,8 +110,8 @@ fn of_certificate(error: &CertificateError) -> TlsFault {
     }
 }
 
-/// Extracts `localhost` from `DnsName("localhost")`, the form that the library writes. Names with
-/// control characters are left out.
+/// Extracts `localhost` from rustls's `DnsName("localhost")` format. Returns `None` if the name
+/// contains control characters.
 fn bare(name: &str) -> Option<String> {
     let name = name
         .split_once('(')?

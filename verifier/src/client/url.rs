@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 /// Why a string is not a valid node address.
 pub(crate) enum AddressError {
-    /// What is wrong.
     Wrong(String),
-    /// The address begins with https, and this crate was built without TLS.
+    /// The address uses HTTPS, but the `tls` feature is disabled.
     NoTls,
 }
 
-/// Parses the address of a node. The result has no slash at its end, and never contains a secret.
+/// Parses a node address. The result has no trailing slash and never contains credentials.
 pub(crate) fn address(text: &str) -> Result<Arc<str>, AddressError> {
     let wrong = |why: &str| AddressError::Wrong(why.to_owned());
     let url = Url::parse(text).map_err(|error| wrong(&error.to_string()))?;
@@ -35,7 +34,6 @@ pub(crate) fn address(text: &str) -> Result<Arc<str>, AddressError> {
     Ok(url.as_str().trim_end_matches('/').into())
 }
 
-/// The URL of a node's route, with its query.
 pub(super) fn url(node: &str, path: &str, query: &[(&str, &str)]) -> Result<Url, Loss> {
     let mut url =
         Url::parse(&format!("{node}{path}")).map_err(|error| Loss::Malformed(error.to_string()))?;

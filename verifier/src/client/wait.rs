@@ -11,27 +11,25 @@ use std::time::Duration;
 #[cfg(not(test))]
 use tokio::time;
 
-/// Waits for a duration.
 pub(super) async fn sleep(duration: Duration) {
     time::sleep(duration).await;
 }
 
-/// The output of a future, or `None` if it takes longer than `duration`.
+/// Returns the future's output, or `None` if it takes longer than `duration`.
 pub(super) async fn within<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
     time::timeout(duration, future).await.ok()
 }
 
-/// A message from another thread, or `None` if none arrives within `duration`. Blocks the thread.
+/// Blocks until a message arrives, or returns `None` after `duration`.
 pub(super) fn receive<T>(from: &Receiver<T>, duration: Duration) -> Option<T> {
     from.recv_timeout(duration).ok()
 }
 
-/// An alarm that rings once. Setting it again replaces the earlier time.
+/// A one-shot timer. Setting it again replaces the deadline.
 #[derive(Default)]
 pub(super) struct Alarm(Option<Pin<Box<time::Sleep>>>);
 
 impl Alarm {
-    /// Sets the alarm to ring after `duration`.
     pub(super) fn set(&mut self, duration: Duration) {
         let at = time::Instant::now() + duration;
         match &mut self.0 {
@@ -40,17 +38,15 @@ impl Alarm {
         }
     }
 
-    /// Cancels the alarm.
     pub(super) fn clear(&mut self) {
         self.0 = None;
     }
 
-    /// Whether the alarm is set.
     pub(super) fn is_set(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Waits until the alarm fires, or forever if it is not set.
+    /// Waits until the timer fires, or forever if it is not set.
     pub(super) async fn rings(&mut self) {
         match &mut self.0 {
             Some(sleep) => sleep.as_mut().await,

@@ -29,7 +29,7 @@ impl CoreScenario {
         self.core.renew(lease(self.core.reading(), 2_000));
     }
 
-    /// Advances the clocks, with a heartbeat every second.
+    /// Advances the clocks, renewing the lease every second.
     fn pass_seconds(&self, seconds: u64) {
         for _ in 0..seconds {
             self.clock.pass_ms(1_000);
@@ -54,7 +54,7 @@ impl CoreScenario {
             .unwrap();
     }
 
-    /// The verdict on a JWT. Asks twice, because the second answer may come from the cache.
+    /// Verifies a JWT twice, to check that the cache returns the same result.
     fn verdict(&self, jwt: &str) -> Result<(), Refused> {
         let first = self.core.verify(jwt).map(drop);
         assert_eq!(self.core.verify(jwt).map(drop), first, "the same JWT again");
@@ -182,7 +182,7 @@ fn nothing_is_accepted_without_a_valid_lease() {
     assert_eq!(core.verify(&jwt).map(drop), STALE, "before the first");
     core.renew(lease(core.reading(), 2_000));
     assert_eq!(core.verify(&jwt).map(drop), Ok(()));
-    // 2 s, less the drift of two clocks.
+    // The lease lasts 2 s minus the allowance for drift.
     clock.pass_ms(1_997);
     assert_eq!(core.verify(&jwt).map(drop), Ok(()));
     clock.pass_ms(1);
@@ -337,8 +337,8 @@ fn larger_of_wall_and_cluster_time_counts() {
     );
 }
 
-/// The feed sends a heartbeat with the cluster time every second. By the slow wall clock alone, the
-/// verifier would accept a JWT whose revocation it has deleted.
+/// If the verifier ignored the cluster time in heartbeats, a slow wall clock would let it accept a
+/// JWT whose revocation it has already pruned.
 #[test]
 fn slow_wall_clock_revives_no_revoked_jwt() {
     let scenario = CoreScenario::new(settings());
@@ -411,7 +411,7 @@ fn withdrawn_key_is_remembered_while_published() {
         .collect::<Vec<_>>();
     let kid = published.first().expect("it has a key").clone();
     scenario.remember(Scope::Key { kid });
-    // Much longer than the revocation asks to be kept.
+    // Advance well past the revocation's retention period.
     for _ in 0..SWEEPS + 900 {
         scenario.clock.pass_ms(1_000);
         scenario.beat();
@@ -472,7 +472,7 @@ fn unknown_key_is_refused_after_one_fetch() {
     let jwt = next.jwt(&claims(session(1), "u", 1));
     assert!(!scenario.core.keys_wanted());
     assert_eq!(scenario.verdict(&jwt), STALE);
-    // A key set whose fetch began before the request does not answer it.
+    // A fetch that started before the key was requested does not satisfy the request.
     scenario
         .core
         .set_keys(Keys::from_jwks(jwks(&[&scenario.signer]).as_bytes()).unwrap());
@@ -500,8 +500,8 @@ fn unknown_key_is_refused_after_one_fetch() {
     assert_eq!(scenario.verdict(&jwt), Ok(()));
 }
 
-/// Between a change of the keys and their arrival, no valid JWT is called invalid, even if another
-/// unknown key came shortly before.
+/// While rotated keys are being fetched, a valid JWT must not be reported as invalid, even during
+/// the unknown-key cooldown.
 #[test]
 fn unknown_key_is_stale_until_new_keys_arrive() {
     let scenario = CoreScenario::new(settings());
@@ -554,7 +554,7 @@ fn removed_key_invalidates_cached_jwts() {
         .core
         .set_keys(Keys::from_jwks(jwks(&[&other]).as_bytes()).unwrap());
     assert_eq!(scenario.verdict(&jwt), STALE, "the key may come again");
-    // Another key under the same kid.
+    // Publish a different key with the same `kid`.
     let impostor = Signer::new("ES256", "k1");
     scenario
         .core
@@ -635,8 +635,8 @@ fn another_cluster_starts_from_nothing() {
     assert_eq!(scenario.verdict(&jwt), STALE, "its keys have not come yet");
 }
 
-/// Tests the rules for JWTs in verifier/docs/feed-protocol.md in this crate alone. The nodes run the whole
-/// corpus of attacks through the same code.
+/// Covers the JWT rules in verifier/docs/feed-protocol.md. The node's tests run the full attack
+/// corpus through the same code.
 #[test]
 fn strict_rules_hold_for_each_algorithm() {
     use crate::jwt::{JsonError, JwsError};

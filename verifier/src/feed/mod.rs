@@ -6,7 +6,6 @@
 //! run against it.
 
 mod position;
-// For Curfew's command line, which reads the same stream.
 mod received;
 #[doc(hidden)]
 pub mod sse;

@@ -4,13 +4,12 @@ use crate::jwt::INTEGER_MAX;
 use std::fmt;
 use std::str::FromStr;
 
-/// The maximum length of a position.
 const POSITION_MAX_BYTES: usize = 128;
 
 /// A position in the log, made up of a cluster ID and a log index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Position {
-    /// The id of the cluster.
+    /// The cluster ID.
     pub cluster: String,
     /// The index of a log entry.
     pub index: u64,

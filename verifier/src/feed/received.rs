@@ -136,7 +136,7 @@ pub(super) struct Confirm {
     pub(super) index: u64,
 }
 
-/// A revocation or a change, and when it was made.
+/// A revocation or session change, with its timestamp.
 #[derive(Debug)]
 pub(super) struct Listed {
     pub(super) at_ms: u64,
@@ -149,10 +149,10 @@ pub(super) enum RevocationOrChange {
     Change(Change),
 }
 
-/// A revocation as it stands in JSON.
+/// The JSON representation of a revocation.
 #[derive(Deserialize)]
 struct Flat {
-    /// Only a change needs it.
+    /// Required only for the `change` scope.
     #[serde(default, deserialize_with = "optional_integer")]
     index: Option<u64>,
     scope: String,
@@ -169,7 +169,8 @@ struct Flat {
     until: u64,
 }
 
-/// Reads a [`Flat`] from an object only. The derived code would also take an array of its values.
+/// Deserializes a [`RawRevocation`] from an object only. The derived implementation would also
+/// accept an array.
 struct FlatObject;
 
 impl<'de> Visitor<'de> for FlatObject {
@@ -213,7 +214,7 @@ impl<'de> Deserialize<'de> for Listed {
 }
 
 impl Flat {
-    /// Reads the scope. An error identifies the field that is missing or invalid.
+    /// Parses the scope. The error is the name of the missing or invalid field.
     fn scope(self) -> Result<Scope, &'static str> {
         match self.scope.as_str() {
             "session" => session(self.session_id.as_deref())
@@ -258,8 +259,8 @@ fn moment<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
         .ok_or_else(|| D::Error::custom("not a time such as 2026-01-01T10:00:00.000Z"))
 }
 
-/// Reads a time in UTC. The form is checked here, because `jiff` also reads much of ISO 8601, and
-/// leap seconds.
+/// Parses a UTC timestamp. The format is checked first, because `jiff` also accepts leap seconds
+/// and other ISO 8601 forms.
 fn unix_ms(text: &str) -> Option<u64> {
     const LONGEST: &[u8] = b"0000-00-00T00:00:00.000000000";
     let text = text.strip_suffix('Z')?;

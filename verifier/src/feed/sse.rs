@@ -1,16 +1,15 @@
 //! An incremental parser for Server-Sent Events (WHATWG HTML, 9.2). The input can be split at any
 //! byte.
 
-/// The largest event that is read, in bytes: all its lines, without their ends. No Curfew node
-/// sends a larger one.
+/// The maximum size of an event, excluding line terminators. Nodes never send a larger one.
 pub const EVENT_MAX_BYTES: usize = 1024 * 1024;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// One event.
+/// A parsed event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Event<'a> {
-    /// `message` if the event has no name.
+    /// The event name, which defaults to `message`.
     pub name: &'a str,
     /// The lines of data, joined by line feeds.
     pub data: &'a str,
@@ -18,30 +17,28 @@ pub struct Event<'a> {
     pub id: Option<&'a str>,
 }
 
-/// Why the bytes are not a readable event stream.
+/// An error from parsing an event stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SseError {
     /// An event is longer than [`EVENT_MAX_BYTES`].
     #[error("an event is longer than {EVENT_MAX_BYTES} bytes")]
     TooLong,
-    /// The bytes are not UTF-8. The standard replaces such bytes by other characters, but the ids
-    /// in a revocation must not change silently.
+    /// The input is not UTF-8. The standard calls for replacement characters, but IDs in a
+    /// revocation must not change silently.
     #[error("an event is not UTF-8")]
     NotUtf8,
 }
 
-/// Joins bytes to lines, and lines to events.
+/// Assembles events from chunks of bytes.
 #[derive(Default, Debug)]
 pub struct Parser {
-    /// The line that is still incomplete.
+    /// The current, incomplete line.
     line: Vec<u8>,
-    /// How many bytes the incomplete event has so far.
+    /// The size of the current event so far.
     event_bytes: usize,
-    /// Whether the last byte was a carriage return. A line feed after it belongs to the same line
-    /// end.
+    /// Whether the last byte was a CR, in which case a following LF is skipped.
     after_return: bool,
-    /// Whether a line was read. Only the first line may begin with a byte order mark that is not
-    /// text.
+    /// A byte order mark is stripped only from the first line.
     begun: bool,
     name: String,
     data: String,
@@ -49,11 +46,10 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// Parses bytes, and calls `event` for each event that they complete. Stops at the first error,
-    /// its own or that of `event`.
+    /// Parses a chunk and calls `on_event` for each completed event, stopping at the first error.
     ///
     /// # Errors
-    /// See [`SseError`], and the errors of `event`.
+    /// Returns an [`SseError`] or the error from `on_event`.
     pub fn take<E: From<SseError>>(
         &mut self,
         mut bytes: &[u8],
@@ -116,13 +112,12 @@ impl Parser {
                 self.data.push_str(value);
                 self.data.push('\n');
             }
-            // Ignored: comments (with an empty field name), `retry`, and fields that the standard
-            // may add.
+            // Ignore comments (which have an empty field name), `retry`, and unknown fields.
             _ => {}
         }
     }
 
-    /// Ends the event. Without any data there was none.
+    /// Dispatches the current event unless it has no data, then resets the buffers.
     fn complete<E: From<SseError>>(
         &mut self,
         event: &mut impl FnMut(Event<'_>) -> Result<(), E>,

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 const CLUSTER: &str = "7f3ac210";
 
-/// A simulated node. Its boot clock began long before ours.
+/// A simulated node whose boot clock is ahead of the verifier's.
 struct FeedServer {
     cluster: &'static str,
     boot: &'static str,
@@ -140,7 +140,7 @@ impl FeedScenario {
         scenario
     }
 
-    /// A scenario in which the list reached log index 10 and the stream has sent `hello`.
+    /// Creates a scenario that has fetched the list up to index 10 and received `hello`.
     fn live() -> Self {
         let mut scenario = Self::new();
         scenario.list(10, &[]).unwrap();
@@ -334,7 +334,7 @@ fn old_heartbeats_renew_nothing_after_a_pause() {
             scenario.node.heartbeat(10)
         })
         .collect();
-    // The node is cut off after the last heartbeat. The receiver continues 3 s later.
+    // The node is partitioned after the last heartbeat, and the verifier resumes 3 s later.
     scenario.clock.pass_ms(3_000);
     let due = scenario.tell(&waiting);
     assert_eq!((due.events, due.beat), (31, true));
@@ -393,7 +393,8 @@ fn lost_stream_resumes_at_another_node() {
     };
     let nonce = scenario.asks();
     scenario.tracker.opened();
-    // The node has a backlog for us. So its `hello` is not fresh, and has our own position.
+    // The node has a backlog to send, so its `hello` is not fresh and echoes the verifier's
+    // position.
     let more = json!({"subscriber": "2-x", "cluster": CLUSTER, "nonce": nonce, "heartbeat_ms": 250, "fresh": false});
     let hello = scenario
         .node
@@ -632,8 +633,8 @@ fn expiry_follows_cluster_time_set_back() {
     let mut scenario = FeedScenario::live();
     scenario.clock.pass_ms(280_000);
     scenario.connect(10);
-    // The wrong time is so little ahead that the core alone would take the right time for a late
-    // message.
+    // The clock error is small enough that, without `resync`, the core would mistake the correction
+    // for a delayed message.
     let wrong = moment(NOW_SECONDS * 1000 + 330_000);
     let text = scenario.node.event(
         Some(11),
@@ -672,7 +673,7 @@ fn full_memory_needs_the_list_again() {
     scenario.clock.pass_ms(2_000);
     scenario.beat(13);
     assert!(!scenario.is_fresh());
-    // The revocations that filled the memory have ended, and the node lists only newer ones.
+    // The revocations that filled the memory expire, and the node lists only newer ones.
     scenario.clock.pass_ms(400_000);
     scenario.list(14, &[ended(4)]).unwrap();
     scenario.connect(14);
@@ -799,7 +800,6 @@ fn malformed_event_ends_the_stream() {
     );
 }
 
-/// What a node may send.
 #[derive(Clone, Copy, Debug)]
 enum SendMode {
     Revocation(u8),

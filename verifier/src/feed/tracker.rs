@@ -23,9 +23,9 @@ use crate::memory::{Change, Full, Revocation};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
-/// How many nonces may wait for a response. Beyond that, the oldest becomes invalid.
+/// When more nonces than this await a response, the oldest is discarded.
 const ASKED_MAX: usize = 8;
-/// The deepest nesting of a message, including the object itself.
+/// The maximum nesting depth of a message, including the outer object.
 const MESSAGE_DEPTH_MAX: usize = 16;
 /// The maximum size of a list page, which contains 1,000 revocations or those of one log entry.
 pub const LIST_BODY_MAX_BYTES: usize = 16 * 1024 * 1024;
@@ -44,7 +44,7 @@ pub enum FeedError {
     /// A message is malformed.
     #[error("{what} cannot be read (column {column})")]
     Unreadable {
-        /// Which message.
+        /// The kind of message.
         what: &'static str,
         /// The column of the error.
         column: usize,
@@ -52,12 +52,12 @@ pub enum FeedError {
     /// A message is JSON that two parsers could read differently.
     #[error("{what} cannot be read: {why}")]
     Ambiguous {
-        /// Which message.
+        /// The kind of message.
         what: &'static str,
-        /// The broken rule.
+        /// The rule that was violated.
         why: JsonError,
     },
-    /// The id of an event is not a position.
+    /// An event ID is not a valid position.
     #[error("the id of an event is not a position")]
     Position,
     /// A response does not echo a pending nonce, so it may be an outdated response from a cache.
@@ -66,7 +66,7 @@ pub enum FeedError {
     /// A stream does not begin with `hello`, or has a second one.
     #[error("the stream does not have exactly one hello, at its start")]
     NoHello,
-    /// Messages that belong together come from two clusters.
+    /// A stream or list contains messages from different clusters.
     #[error("the messages come from two clusters")]
     TwoClusters,
     /// The list ends before the position where the stream resumed, because the node that sent the
@@ -102,7 +102,7 @@ pub enum News<'a> {
     Revoked {
         /// The index of their log entry.
         index: u64,
-        /// The age of the entry by our wall clock, in milliseconds.
+        /// The age of the entry according to the local wall clock.
         lag_ms: u64,
         /// The revocations.
         revocations: &'a [Revocation],
@@ -110,7 +110,7 @@ pub enum News<'a> {
     /// Revocations from the list, or revocations that did not fit in the memory and that the list
     /// will deliver again.
     Listed(&'a [Revocation]),
-    /// The list is complete. A revocation from the gap that is not in it will never arrive.
+    /// The list is complete. Any missed revocation that it omits will never be delivered.
     Whole,
     /// The stream has a gap.
     Resync,
@@ -135,14 +135,14 @@ pub enum AckDue {
 /// The actions that the caller must take after processing a chunk of the stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Due {
-    /// How many events the bytes completed. Only an event is a sign of life.
+    /// The number of completed events. Partial events do not show that the node is alive.
     pub events: usize,
-    /// Whether a heartbeat was among them, which shows that the node is useful.
+    /// Whether the chunk contained a heartbeat.
     pub beat: bool,
-    /// Whether a heartbeat left the verifier fresh. A `hello` does not count, because it says
-    /// nothing about later heartbeats.
+    /// Whether a heartbeat renewed the lease. A `hello` does not count, because it does not show
+    /// that later heartbeats will arrive in time.
     pub renewed: bool,
-    /// How urgent an acknowledgement is after these bytes.
+    /// How urgently an acknowledgement is needed.
     pub ack: AckDue,
     /// Whether to fetch the key set.
     pub keys: bool,
@@ -150,7 +150,7 @@ pub struct Due {
     pub list: bool,
 }
 
-/// The content of an acknowledgement, besides the nonce.
+/// The body of an acknowledgement, excluding the nonce.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acknowledgement {
     /// This verifier's subscriber ID on the stream.
@@ -161,16 +161,16 @@ pub struct Acknowledgement {
     pub held_ms: u64,
 }
 
-/// The result of a page of the list.
+/// The result of processing a page of the revocation list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListPage {
-    /// How many revocations the page has.
+    /// The number of revocations in the page.
     pub revocations: usize,
-    /// The cursor of the next page. `None` if this was the last page, so that the list is complete.
+    /// The cursor of the next page, or `None` if the list is complete.
     pub next_cursor: Option<String>,
 }
 
-/// Processes the stream, the list and the other responses of the nodes.
+/// Processes the event stream, the revocation list, and other node responses.
 pub struct Tracker {
     parser: Parser,
     heard: Heard,
@@ -180,36 +180,33 @@ struct Heard {
     core: Arc<Core>,
     tell: Box<dyn FnMut(News<'_>) + Send>,
     anchors: Anchors,
-    /// The nonces that wait for a response, and when each request left.
+    /// The nonces awaiting a response, each with the time its request was sent.
     asked: Vec<(String, Reading)>,
     cluster: Option<String>,
-    /// The id of the last event that had one.
+    /// The most recent event ID.
     position: Option<Position>,
-    /// If set, the whole list must be fetched and reach this log index before anything renews
-    /// freshness.
+    /// If set, the lease is not renewed until the list has been fetched up to this log index.
     owed: Option<u64>,
-    /// The cluster of a list that is incomplete so far.
+    /// The cluster ID of a partially fetched list.
     listing: Option<String>,
     full: bool,
     stream: Option<OpenStream>,
 }
 
-/// The stream that is open.
 struct OpenStream {
     subscriber: Arc<str>,
     cluster: String,
     heartbeat_ms: u64,
     boot: String,
-    /// When the request left whose response is the newest anchor of this node.
+    /// When the request for this node's newest anchor was sent.
     anchored: Option<Reading>,
-    /// When a heartbeat of this stream last left the verifier fresh.
+    /// When this stream last renewed the lease.
     renewed: Option<Reading>,
-    /// The last log index that a confirmation may wait for, and since when it has been in force
-    /// here.
+    /// The latest log index that a confirmation may wait for, and when it took effect locally.
     applied: (u64, Reading),
-    /// The last log index in any message, and since when it has been in force here.
+    /// The latest log index in any message, and when it took effect locally.
     received: (u64, Reading),
-    /// The last log index that a confirmation waits for.
+    /// The latest log index that a confirmation is waiting for.
     confirm: u64,
     acked: u64,
     acking: Option<u64>,
@@ -267,8 +264,8 @@ impl Tracker {
         page
     }
 
-    /// Call this when the response head of a new stream has arrived. An incomplete event of an
-    /// earlier stream is dropped.
+    /// Call this when a new stream's response headers arrive. Discards any partial event from the
+    /// previous stream.
     pub fn opened(&mut self) {
         self.closed();
     }
@@ -278,8 +275,7 @@ impl Tracker {
         self.parser = Parser::default();
         self.heard.stream = None;
         if self.heard.owed.is_some() {
-            // The revocations that came after the gap are stored, but without the list there is no
-            // position.
+            // The stream cannot resume from this position, because the list has not filled the gap.
             self.heard.position = None;
         }
     }
@@ -292,7 +288,7 @@ impl Tracker {
         let (parser, heard) = (&mut self.parser, &mut self.heard);
         let mut due = Due::default();
         if let Err(error) = parser.take(bytes, |event| heard.event(event, &mut due)) {
-            // The bytes after the error are lost, so nothing more of this stream may count.
+            // The rest of the chunk is lost, so later events on this stream cannot be trusted.
             self.closed();
             return Err(error);
         }
@@ -352,14 +348,14 @@ impl Tracker {
         self.heard.acknowledged(body)
     }
 
-    /// Call this when an acknowledgement was refused, or its outcome is unknown.
+    /// Call this when an acknowledgement was rejected or its outcome is unknown.
     pub fn not_acknowledged(&mut self) {
         if let Some(stream) = &mut self.heard.stream {
             stream.acking = None;
         }
     }
 
-    /// Stores the key set. Returns the number of its keys.
+    /// Stores the key set and returns the number of keys.
     ///
     /// # Errors
     /// See [`KeysError`].
@@ -367,7 +363,7 @@ impl Tracker {
         Ok(jwks(&self.heard.core, body)?)
     }
 
-    /// Where a stream resumes. `None` while the list must be fetched.
+    /// Returns the position to resume from, or `None` if the list must be fetched first.
     #[must_use]
     pub fn position(&self) -> Option<&Position> {
         self.heard
@@ -376,7 +372,7 @@ impl Tracker {
             .filter(|_| self.heard.owed.is_none())
     }
 
-    /// Call this when a node could not use the position. The list must be fetched then.
+    /// Call this when a node rejects the position. The list must then be fetched again.
     pub fn forget_position(&mut self) {
         self.heard.position = None;
         self.heard.owed.get_or_insert(0);
@@ -388,20 +384,19 @@ impl Tracker {
         self.heard.stream.as_ref().map(|stream| &stream.subscriber)
     }
 
-    /// The heartbeat interval that the node promises, in milliseconds, once `hello` has arrived.
+    /// Returns the node's heartbeat interval, once `hello` has arrived.
     #[must_use]
     pub fn heartbeat_ms(&self) -> Option<u64> {
         self.heard.stream.as_ref().map(|stream| stream.heartbeat_ms)
     }
 
-    /// When a heartbeat of the open stream last left the verifier fresh.
+    /// Returns when the open stream last renewed the lease.
     #[must_use]
     pub fn renewed(&self) -> Option<Reading> {
         self.heard.stream.as_ref()?.renewed
     }
 
-    /// The age of the newest anchor of the open stream's node, in microseconds. `None` if there is
-    /// no valid anchor.
+    /// Returns the age of the current node's newest anchor, or `None` if it has no valid anchor.
     #[must_use]
     pub fn anchor_age_us(&self) -> Option<u64> {
         let (now, asked) = (
@@ -412,7 +407,7 @@ impl Tracker {
     }
 }
 
-/// Stores a key set in the core.
+/// Parses and stores a key set, and returns the number of keys.
 pub(crate) fn jwks(core: &Core, body: &[u8]) -> Result<usize, KeysError> {
     let keys = Keys::from_jwks(body)?;
     let count = keys.len();
@@ -439,14 +434,13 @@ impl Heard {
             }
             "resync" => self.resync(read("resync", event.data.as_bytes())?)?,
             "confirm" => self.confirm(&read("confirm", event.data.as_bytes())?),
-            // An event of a later release.
+            // Ignore events added in later releases.
             _ => {}
         }
         event.id.map_or(Ok(()), |id| self.moved_to(id))
     }
 
-    /// Moves the position. Only the id of an event does that, and only after the content of the
-    /// event is stored.
+    /// Sets the position to an event's ID. The event's content must already be stored.
     fn moved_to(&mut self, id: &str) -> Result<(), FeedError> {
         let position: Position = id.parse().map_err(|_| FeedError::Position)?;
         if self
@@ -471,8 +465,8 @@ impl Heard {
             freshness_fields,
         } = hello;
         let anchored = self.redeem(nonce.as_deref(), &freshness_fields);
-        // If `hello` has no id, a `resync` follows: the entries up to this log index have not
-        // arrived here.
+        // A `hello` without an ID is followed by `resync`, so entries up to its index are still
+        // missing.
         let (has, boot) = (
             if follows_us {
                 freshness_fields.index
@@ -503,9 +497,9 @@ impl Heard {
         self.beat(freshness_fields, now)
     }
 
-    /// Renews freshness by what the node reports about its own freshness. Returns whether the
-    /// verifier is fresh then. A heartbeat has no id if the node is behind our position. Such a
-    /// heartbeat counts too, because everything up to its log index is stored.
+    /// Renews the lease from a node's freshness report, and returns whether the new lease is valid.
+    /// A heartbeat from a node that is behind the verifier has no ID, but is still usable because
+    /// everything up to its index is stored.
     fn beat(&mut self, freshness_fields: FreshnessFields, now: Reading) -> bool {
         self.core.tell_time(freshness_fields.now_ms, now);
         if self.owed.is_some() {
@@ -530,7 +524,7 @@ impl Heard {
             .map_or(now.wall_ms, |first| first.at_ms);
         let (revocations, changes) = apart(entry.revocations);
         if self.remember(&revocations, &changes, now).is_err() {
-            // End the watches now. They need not wait until there is room.
+            // Notify the watches even though the revocations could not be stored.
             (self.tell)(News::Listed(&revocations));
             self.owed = Some(self.owed.unwrap_or(0).max(entry.index));
             return;
@@ -602,8 +596,7 @@ impl Heard {
         Ok(())
     }
 
-    /// Notes the cluster of the next messages. If the cluster has changed, deletes everything that
-    /// was known of the previous one.
+    /// Records the cluster ID, and discards all state if the cluster has changed.
     fn enter(&mut self, cluster: &str) {
         let before = self.cluster.replace(cluster.to_owned());
         if before.is_none_or(|before| before == cluster) {
@@ -651,8 +644,8 @@ impl Heard {
         })
     }
 
-    /// The list is complete. Everything up to its position is stored, and so is everything that the
-    /// stream has sent since the gap.
+    /// Completes the list. Everything up to `position` is now stored, as is everything streamed
+    /// since the gap.
     fn listed(&mut self, position: Position) -> Result<(), FeedError> {
         let needed = self.owed.unwrap_or(0);
         if position.index < needed {
@@ -664,7 +657,7 @@ impl Heard {
         (self.owed, self.listing, self.full) = (None, None, false);
         (self.tell)(News::Whole);
         if let Some(stream) = &mut self.stream {
-            // The entries after the gap are in force without a gap only from now on.
+            // Entries streamed after the gap count as applied only now that the gap is filled.
             let now = self.core.reading();
             (stream.applied.1, stream.received.1) = (now, now);
         }
@@ -701,7 +694,8 @@ impl Heard {
         }
     }
 
-    /// Stores an anchor if the response echoes a nonce that waits for it. Each nonce is valid once.
+    /// Consumes a pending nonce and stores the response as an anchor. Returns when the request was
+    /// sent.
     fn redeem(
         &mut self,
         nonce: Option<&str>,

@@ -44,8 +44,8 @@ impl Claims {
     }
 }
 
-/// The log index of the last change that a JWT with these claims knows. Anything but an integer
-/// counts as no change.
+/// Returns the log index of the last session change reflected in these claims, or 0 if the claim is
+/// missing or invalid.
 pub(crate) fn last_change(claims: &Map<String, Value>) -> u64 {
     let index = claims.get("curfew_change").and_then(Value::as_u64);
     index.filter(|index| *index <= INTEGER_MAX).unwrap_or(0)
@@ -56,16 +56,16 @@ pub(crate) fn last_change(claims: &Map<String, Value>) -> u64 {
 /// clones of a [`Verified`](crate::Verified).
 #[derive(Clone, Default)]
 pub struct AllClaims {
-    /// The payload, which is a JSON object, followed by the JWT if it is to be kept.
+    /// The JSON payload, optionally followed by the encoded JWT.
     whole: Arc<str>,
     payload_bytes: usize,
     map: OnceLock<Map<String, Value>>,
 }
 
 impl AllClaims {
-    /// Takes a payload of `payload_bytes` bytes, followed by the JWT if it is to be kept. The
-    /// caller must check the payload strictly before anything reads the claims. `None` if the bytes
-    /// are not UTF-8.
+    /// Wraps a payload of `payload_len` bytes, optionally followed by the encoded JWT. Returns
+    /// `None` if the buffer is not UTF-8. The caller must validate the payload before the claims
+    /// are read.
     pub(crate) fn from_decoded(whole: Vec<u8>, payload_bytes: usize) -> Option<Self> {
         let whole = String::from_utf8(whole)
             .ok()
@@ -77,18 +77,16 @@ impl AllClaims {
         })
     }
 
-    /// The JSON object.
     pub(super) fn payload(&self) -> &str {
         &self.whole[..self.payload_bytes]
     }
 
-    /// The JWT that was kept, or an empty text. It is a secret.
+    /// Returns the encoded JWT, which is a secret, or an empty string if it was not retained.
     pub(crate) fn jwt(&self) -> &str {
         &self.whole[self.payload_bytes..]
     }
 
-    /// Returns a claim's text: as a piece of the payload, or as a copy if the payload has it with
-    /// escapes.
+    /// Returns `text` as a shared slice of the payload, or as a copy if it had to be unescaped.
     pub(super) fn text(&self, text: &str) -> Text {
         let from = text
             .as_ptr()
@@ -132,5 +130,5 @@ impl Serialize for AllClaims {
     }
 }
 
-/// The deepest nesting of claims, including the object itself.
+/// The maximum nesting depth of claims, including the outer object.
 pub const CLAIMS_DEPTH_MAX: usize = 16;

@@ -45,7 +45,7 @@ pub enum JwtError {
 }
 
 impl JwtError {
-    /// Whether the signature was valid. The claims are checked only after it.
+    /// Returns whether the error concerns the claims, which implies that the signature was valid.
     pub(crate) fn is_of_signed(&self) -> bool {
         !matches!(self, Self::Jws(_) | Self::Typ | Self::Kid)
     }

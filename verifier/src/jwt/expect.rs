@@ -8,10 +8,10 @@ use super::read::{Claim, Raw};
 use super::{Audience, Claims, JsonError, Jws, JwtError, Text};
 use std::borrow::Cow;
 
-/// What a service expects of a JWT.
+/// The requirements that a JWT's claims must meet.
 #[derive(Clone, Copy, Debug)]
 pub struct Expect<'a> {
-    /// The required `iss`, exactly.
+    /// The value that `iss` must match exactly.
     pub issuer: &'a str,
     /// A value that `aud` must contain exactly. `None` accepts any audience.
     pub audience: Option<&'a str>,
@@ -19,7 +19,7 @@ pub struct Expect<'a> {
     pub leeway_seconds: u64,
     /// The current time, in milliseconds since the epoch.
     pub now_ms: u64,
-    /// The longest lifetime that any JWT of this cluster had, in seconds.
+    /// The maximum lifetime of any JWT that this cluster has issued.
     pub max_ttl_seconds: u64,
     /// Accepts an expired JWT, so that it can be exchanged for a new one. See
     /// [`has_expired`](Expect::has_expired). All other checks stay the same.
@@ -35,7 +35,7 @@ impl Expect<'_> {
         self.check_whole(payload.to_vec(), payload.len(), kid.into())
     }
 
-    /// Like [`check`](Self::check), and keeps the text of the JWT with its claims.
+    /// Like [`check`](Self::check), but also stores the encoded JWT in the claims.
     pub(crate) fn check_keeping(&self, jws: Jws<'_>) -> Result<Claims, JwtError> {
         let kid = jws.kid().clone();
         let (whole, payload_bytes) = jws.into_whole();
@@ -90,8 +90,7 @@ impl Expect<'_> {
         Ok(claims)
     }
 
-    /// Checks the times of a JWT. This is the only part of the check whose result changes as time
-    /// passes.
+    /// Checks a JWT's timestamps. This is the only check whose result changes over time.
     ///
     /// # Errors
     /// [`JwtError::Life`], [`JwtError::IssuedInFuture`], [`JwtError::NotYet`],

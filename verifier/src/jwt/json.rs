@@ -9,10 +9,10 @@ use serde_json::{Map, Value};
 use std::cell::Cell;
 use std::fmt;
 
-/// Why bytes are not the expected JSON object.
+/// An error from parsing a JSON object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// The bytes are not JSON in UTF-8, or more text follows.
+    /// The input is not valid UTF-8 JSON, or has trailing data.
     #[error("not JSON")]
     Malformed,
     /// The bytes are JSON, but not an object.
@@ -26,8 +26,7 @@ pub enum JsonError {
     TooDeep,
 }
 
-/// Parses one JSON object whose objects and arrays, itself included, are nested at most `depth_max`
-/// deep.
+/// Parses a JSON object nested at most `depth_max` levels deep, including the outer object.
 ///
 /// # Errors
 /// See [`JsonError`].
@@ -47,7 +46,7 @@ pub fn object(bytes: &[u8], depth_max: usize) -> Result<Map<String, Value>, Json
     }
 }
 
-/// Stores which of our rules is broken, because the errors of serde contain only text.
+/// Records which rule was violated, because serde errors carry only a message.
 pub(super) struct Fault {
     broken: Cell<JsonError>,
     doubt: Cell<bool>,
@@ -63,29 +62,27 @@ impl Default for Fault {
 }
 
 impl Fault {
-    /// The broken rule. If no rule is broken, the error says that the text is not JSON.
+    /// Returns the recorded error, which defaults to `Malformed`.
     pub(super) fn get(&self) -> JsonError {
         self.broken.get()
     }
 
-    /// Notes that a name may occur twice.
     pub(super) fn doubt(&self) {
         self.doubt.set(true);
     }
 
-    /// Whether a name may occur twice.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.doubt.get()
     }
 
-    /// Stores the broken rule, and returns an error for serde.
+    /// Records `error` and converts it to a serde error.
     pub(super) fn refuse<E: Error>(&self, fault: JsonError) -> E {
         self.broken.set(fault);
         E::custom(fault)
     }
 }
 
-/// Parses any value.
+/// Parses a JSON value, rejecting duplicate names and excessive nesting.
 #[derive(Clone, Copy)]
 struct Strict<'a> {
     depth_left: usize,

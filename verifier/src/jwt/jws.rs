@@ -15,9 +15,8 @@ use std::sync::LazyLock;
 
 /// The maximum length of a `kid`.
 pub const KID_MAX_BYTES: usize = 64;
-/// The `kid` of a JWS that names no key.
+/// The placeholder for a missing `kid`.
 static NO_KID: LazyLock<Text> = LazyLock::new(|| Text::from(""));
-/// The deepest nesting of a header.
 const HEADER_DEPTH_MAX: usize = 4;
 /// Header fields that would change what the signature covers, where the key comes from, or what the
 /// payload is. A token that contains any of them is rejected.
@@ -25,16 +24,13 @@ const FORBIDDEN: &[&str] = &[
     "crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c",
 ];
 
-/// The header of a JWS, parsed and as text.
+/// A parsed JWS header.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Header {
     /// The header as received, in base64url.
     text: String,
-    /// The `alg` field.
     alg: String,
-    /// The `kid` field.
     kid: Option<Text>,
-    /// The `typ` field.
     typ: Option<String>,
 }
 
@@ -65,7 +61,7 @@ impl Header {
 /// [`VerifyingKey::check`](super::VerifyingKey::check) succeeds.
 pub struct Jws<'a> {
     header: Cow<'a, Header>,
-    /// What the signature covers: header, dot and payload, as received.
+    /// The signing input, `header.payload`, exactly as received.
     pub(super) message: &'a str,
     /// The decoded payload.
     payload: Vec<u8>,
@@ -73,7 +69,7 @@ pub struct Jws<'a> {
     text: &'a str,
 }
 
-/// Without the signature, so that a log line does not contain a usable token.
+/// Omits the signature so that logs never contain a usable token.
 impl fmt::Debug for Jws<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Jws")
@@ -83,8 +79,7 @@ impl fmt::Debug for Jws<'_> {
 }
 
 impl<'a> Jws<'a> {
-    /// Parses the text of a JWT: a JWS that names its key, of the type `at+jwt` (RFC 9068 section
-    /// 4) or `JWT`.
+    /// Parses a JWT, which must have a `kid` and a `typ` of `at+jwt` (RFC 9068 section 4) or `JWT`.
     ///
     /// # Errors
     /// See [`JwtError`].
@@ -92,8 +87,8 @@ impl<'a> Jws<'a> {
         Self::parse_jwt_knowing(text, |_| None)
     }
 
-    /// Like [`parse_jwt`](Self::parse_jwt), for a caller that stores parsed headers. All JWTs of a
-    /// key have the same header, so it need not be parsed again.
+    /// Like [`parse_jwt`](Self::parse_jwt), but can reuse a cached header. All JWTs signed by a key
+    /// have the same header.
     ///
     /// # Errors
     /// See [`JwtError`].
@@ -132,7 +127,7 @@ impl<'a> Jws<'a> {
         }
         let (message, signature) = text.rsplit_once('.').ok_or(JwsError::NotCompact)?;
         let (header, payload) = message.split_once('.').ok_or(JwsError::NotCompact)?;
-        // An empty payload is allowed in a JWS. The check of the claims refuses it in a JWT.
+        // A JWS may have an empty payload. For a JWT, claims validation rejects it.
         if header.is_empty() || signature.is_empty() || !is_base64url(signature) {
             return Err(JwsError::NotCompact);
         }
@@ -141,7 +136,7 @@ impl<'a> Jws<'a> {
                 Some(known) => Cow::Borrowed(known),
                 None => Cow::Owned(Header::read(header)?),
             };
-            // Reserve room for the text of the JWT, which `into_whole` appends.
+            // Reserve space for the encoded JWT, which `into_buffer` appends.
             let mut bytes = Vec::with_capacity(payload.len() + text.len());
             URL_SAFE_NO_PAD
                 .decode_vec(payload, &mut bytes)
@@ -154,8 +149,8 @@ impl<'a> Jws<'a> {
                 text,
             })
         };
-        // A successful decoding shows that every character is base64url. After an error, report a
-        // character that is not before any other fault.
+        // Successful decoding implies valid base64url, so check the characters only after a
+        // failure. An invalid character takes precedence over other errors.
         read().map_err(|error| {
             if [header, payload].into_iter().all(is_base64url) {
                 error
@@ -165,13 +160,13 @@ impl<'a> Jws<'a> {
         })
     }
 
-    /// The header.
+    /// Returns the parsed header.
     #[must_use]
     pub fn header(&self) -> &Header {
         &self.header
     }
 
-    /// The `kid` of its key; not empty after [`parse_jwt`](Self::parse_jwt).
+    /// Returns the key ID, which is never empty after [`parse_jwt`](Self::parse_jwt).
     #[must_use]
     pub fn kid(&self) -> &Text {
         self.header.kid.as_ref().unwrap_or(&NO_KID)
@@ -189,7 +184,8 @@ impl<'a> Jws<'a> {
         &self.payload
     }
 
-    /// The payload followed by the text of the JWS, and the length of the payload.
+    /// Returns a buffer containing the payload followed by the encoded JWS, and the payload's
+    /// length.
     pub(super) fn into_whole(mut self) -> (Vec<u8>, usize) {
         let payload_bytes = self.payload.len();
         self.payload.extend_from_slice(self.text.as_bytes());
@@ -197,20 +193,20 @@ impl<'a> Jws<'a> {
     }
 }
 
-/// Checks every byte without stopping early, so that the processor can check many at once.
+/// Avoids short-circuiting so that the loop can be vectorized.
 fn is_base64url(part: &str) -> bool {
     part.bytes().fold(true, |all, byte| {
         all & (byte.is_ascii_alphanumeric() | (byte == b'-') | (byte == b'_'))
     })
 }
 
-/// Whether the incomplete group of base64url characters at the end, if any, has no unused bits set.
+/// Returns whether the unused trailing bits of a base64url string are zero.
 fn ends_canonically(part: &str) -> bool {
     let rest = &part.as_bytes()[part.len() / 4 * 4..];
     URL_SAFE_NO_PAD.decode_slice(rest, &mut [0; 3]).is_ok()
 }
 
-/// The decoder refuses padding, and unused bits that are not zero.
+/// Decodes base64url, rejecting padding and nonzero trailing bits.
 fn decode(part: &str) -> Result<Vec<u8>, JwsError> {
     URL_SAFE_NO_PAD.decode(part).map_err(|_| JwsError::Encoding)
 }
@@ -226,7 +222,7 @@ fn text_member(
     }
 }
 
-/// Whether a cluster gives this type to its JWTs. Media types are compared without regard to case.
+/// Returns whether `typ` is one that Curfew issues. Media types are case-insensitive.
 fn is_access_token(typ: &str) -> bool {
     ["at+jwt", "application/at+jwt", "JWT"]
         .iter()

@@ -9,23 +9,19 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visi
 use std::borrow::Cow;
 use std::fmt;
 
-/// A claim that the checks need, as it stands.
+/// A claim value that has not been validated yet.
 #[derive(Default, PartialEq, Debug)]
 pub(super) enum Claim<'a> {
-    /// The claim is missing.
     #[default]
     Absent,
-    /// A string.
     Text(Cow<'a, str>),
-    /// An integer from zero, without a fraction or an exponent.
+    /// A non-negative integer without a fraction or exponent.
     Integer(u64),
-    /// An array of strings.
     Texts(Vec<Cow<'a, str>>),
-    /// Anything else.
     Other,
 }
 
-/// The claims that the checks need.
+/// The claims needed for validation.
 #[derive(Default, PartialEq, Debug)]
 pub(super) struct Raw<'a> {
     pub(super) iss: Claim<'a>,
@@ -42,8 +38,7 @@ pub(super) struct Raw<'a> {
 }
 
 impl<'a> Raw<'a> {
-    /// Parses an object whose objects and arrays, itself included, are nested at most `depth_max`
-    /// deep.
+    /// Parses a payload nested at most `depth_max` levels deep, including the outer object.
     pub(super) fn read(payload: &'a str, depth_max: usize) -> Result<Self, JsonError> {
         let fault = Fault::default();
         let mut reader = serde_json::Deserializer::from_str(payload);
@@ -78,7 +73,7 @@ impl<'a> Raw<'a> {
     }
 }
 
-/// Checks any object by the rules of [`json::object`], and keeps nothing of it.
+/// Validates an object using the rules of [`json::object`] without returning its contents.
 pub(crate) fn check_object(bytes: &[u8], depth_max: usize) -> Result<(), JsonError> {
     let text = std::str::from_utf8(bytes).map_err(|_| JsonError::Malformed)?;
     Raw::read(text, depth_max).map(drop)
@@ -244,16 +239,14 @@ impl<'de> Visitor<'de> for NestedValue<'_> {
     }
 }
 
-/// Finds names that occur twice in one object, by their length and their first 8 bytes, in which
-/// names nearly always differ. If two names are alike in these, or if there are many names,
-/// [`json::object`] decides.
+/// Detects possible duplicate names in an object by comparing fingerprints. If two fingerprints
+/// match or there are too many names, [`json::object`] performs an exact check.
 struct SeenNames<'f> {
     heads: [u64; HEADS],
     count: usize,
     fault: &'f Fault,
 }
 
-/// How many names are compared by their heads.
 const HEADS: usize = 24;
 
 impl<'f> SeenNames<'f> {
@@ -278,7 +271,7 @@ impl<'f> SeenNames<'f> {
     }
 }
 
-/// The length and the first 8 bytes in one number. Equal names have equal heads.
+/// Combines a name's length and first 8 bytes, which nearly always distinguish it.
 fn head(name: &[u8]) -> u64 {
     let first = name.first_chunk().copied().unwrap_or_else(|| {
         let mut first = [0; 8];
@@ -288,7 +281,7 @@ fn head(name: &[u8]) -> u64 {
     u64::from_le_bytes(first) ^ ((name.len() as u64) << 56)
 }
 
-/// Parses a name. Borrows it if it has no escapes.
+/// Parses a field name, borrowing it if it has no escapes.
 struct Name;
 
 impl<'de> DeserializeSeed<'de> for Name {
@@ -321,8 +314,8 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::Value;
 
-    /// Both parsers must give the same result. But if there are several faults, each may report
-    /// another one.
+    /// Checks that both parsers return the same result. Errors are not compared, because an input
+    /// can have several.
     fn agree(bytes: &[u8], depth_max: usize) -> Result<(), String> {
         let (values, raw) = (json::object(bytes, depth_max), raw(bytes, depth_max));
         match (values, raw) {
@@ -459,7 +452,7 @@ mod tests {
         assert!(Raw::read(r#"{"":1,"a":1,"a\u0000":1,"ab":1,"ba":1}"#, 1).is_ok());
     }
 
-    /// Valid and almost valid JSON, with the names of claims.
+    /// Generates valid and nearly valid JSON that uses claim names.
     fn any_text() -> impl Strategy<Value = String> {
         let leaf = prop_oneof![
             "[0-9]{1,20}",

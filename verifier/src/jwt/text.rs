@@ -5,8 +5,8 @@ use std::fmt;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// A string that is used like a `&str` and shared by its clones. It keeps the entire underlying
-/// buffer in memory, so copy a claim if you store it for a long time.
+/// A cheaply cloneable string slice. It keeps the entire underlying buffer alive, so copy a claim
+/// before storing it for a long time.
 #[derive(Clone)]
 pub struct Text {
     whole: Arc<str>,
@@ -15,7 +15,6 @@ pub struct Text {
 }
 
 impl Text {
-    /// A piece of `whole`.
     pub(super) fn piece(whole: &Arc<str>, range: Range<usize>) -> Self {
         Self {
             whole: whole.clone(),
@@ -24,7 +23,7 @@ impl Text {
         }
     }
 
-    /// As a `&str`.
+    /// Returns the text as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.whole.get(self.from..self.to).unwrap_or_default()
@@ -123,7 +122,7 @@ impl Serialize for Text {
     }
 }
 
-/// The values of `aud`, used like a slice. There is almost always exactly one.
+/// The values of `aud`, usually exactly one. Dereferences to a slice.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Audience(Names);
 

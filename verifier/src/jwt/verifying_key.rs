@@ -1,7 +1,7 @@
 //! A public key that is bound to one algorithm.
 //!
-//! `jsonwebtoken` checks all signatures except RSA ones, because it parses the key again for every
-//! signature, which is too slow for RSA. See docs/contribute/decisions.md for measurements.
+//! RSA signatures bypass `jsonwebtoken`, which reparses the key for every signature. See
+//! docs/contribute/decisions.md for measurements.
 //!
 //! The crypto provider is always specified explicitly. The process's default provider belongs to
 //! the service: using it once would lock in the choice, and it panics if the service has enabled a
@@ -21,23 +21,23 @@ use jsonwebtoken::jwk::{
 use jsonwebtoken::{Algorithm, DecodingKey};
 use std::fmt;
 
-/// The longest signature of any key, in bytes: that of an RSA key of 8192 bits.
+/// The size of an RSA-8192 signature.
 const SIGNATURE_MAX_BYTES: usize = 1024;
-/// The length of the modulus of the smallest accepted RSA key, in bytes: 2048 bits.
+/// RSA keys must have at least 2048 bits.
 const MODULUS_MIN_BYTES: usize = 256;
-/// The longest exponent of an RSA key, in bytes. Libraries differ in how much more they take.
+/// Libraries disagree on whether to accept longer RSA exponents.
 const EXPONENT_MAX_BYTES: usize = 4;
 
-/// Why a JWK cannot verify signatures here.
+/// The reason a JWK cannot be used to verify signatures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum JwkError {
     /// `use` or `key_ops` does not allow the key to verify signatures.
     #[error("the key is not for verifying signatures (use, key_ops)")]
     Use,
-    /// `alg` is missing, unknown, or belongs to another type of key.
+    /// `alg` is missing, unknown, or doesn't match the key type.
     #[error("the key's alg is missing, unknown, or does not match its type")]
     Alg,
-    /// The key is not a point of its curve, is too short, or is not in its canonical form.
+    /// The key is not on its curve, is too short, or is not canonically encoded.
     #[error("the parameters of the key are not valid")]
     Parameters,
 }
@@ -54,7 +54,7 @@ enum PublicKey {
 }
 
 impl VerifyingKey {
-    /// Reads a JWK (RFC 7517) that names its algorithm.
+    /// Parses a JWK (RFC 7517), which must specify `alg`.
     ///
     /// # Errors
     /// See [`JwkError`].
@@ -83,7 +83,7 @@ impl VerifyingKey {
         })
     }
 
-    /// Checks that this key has signed `jws`, with its own algorithm.
+    /// Checks the algorithm and signature of `jws` against this key.
     ///
     /// # Errors
     /// [`JwsError::Alg`], [`JwsError::Encoding`], [`JwsError::Signature`].
@@ -134,7 +134,7 @@ impl fmt::Debug for VerifyingKey {
 }
 
 impl PublicKey {
-    /// Each algorithm has one type of key, and for curves one curve (RFC 7518 section 3.1, RFC 8037
+    /// Each algorithm requires a specific key type and curve (RFC 7518 section 3.1, RFC 8037
     /// section 3.1).
     fn read(alg: Algorithm, parameters: &AlgorithmParameters) -> Result<Self, JwkError> {
         use Algorithm::{ES256, ES384, EdDSA, PS256, PS384, PS512, RS256, RS384, RS512};
@@ -152,7 +152,7 @@ impl PublicKey {
             (EdDSA, AlgorithmParameters::OctetKeyPair(key))
                 if key.curve == EllipticCurve::Ed25519 =>
             {
-                // The library would also read longer bytes as a key in DER.
+                // Check the length here, because aws-lc would parse longer input as DER.
                 let x: [u8; 32] = decode(&key.x)?
                     .try_into()
                     .map_err(|_| JwkError::Parameters)?;
@@ -183,15 +183,15 @@ impl PublicKey {
     fn has_signed(&self, alg: Algorithm, message: &[u8], signature: &[u8]) -> bool {
         match self {
             Self::Rsa(key) => key.verify_sig(message, signature).is_ok(),
-            // The library's verifier is not `Send`. It only holds a copy of the key's bytes, so
-            // keeping it would save nothing.
+            // The `jsonwebtoken` verifier is not `Send` and only copies the key bytes, so it isn't
+            // worth caching.
             Self::Other(key) => (DEFAULT_PROVIDER.verifier_factory)(&alg, key)
                 .is_ok_and(|verifier| verifier.verify(message, &signature.to_vec()).is_ok()),
         }
     }
 }
 
-/// Checks the key of a curve now. `jsonwebtoken` takes any bytes, and would refuse each signature.
+/// Validates the key up front, because `jsonwebtoken` accepts any bytes and fails only on use.
 fn parsed(
     alg: &'static dyn VerificationAlgorithm,
     bytes: &[u8],
@@ -201,8 +201,7 @@ fn parsed(
     Ok(PublicKey::Other(decoding_key(bytes)))
 }
 
-/// Reads an uncompressed point (SEC 1 section 2.3.3) whose coordinates have `coordinate_bytes`
-/// bytes.
+/// Parses an EC key as an uncompressed point (SEC 1 section 2.3.3).
 fn point(
     alg: &'static dyn VerificationAlgorithm,
     key: &EllipticCurveKeyParameters,
@@ -218,8 +217,8 @@ fn point(
     parsed(alg, &[&[4][..], &x, &y].concat(), DecodingKey::from_ec_der)
 }
 
-/// Reads an RSA key: an odd modulus of 2048 to 8192 bits, an odd exponent above 1, and no leading
-/// zeros (RFC 7518 section 6.3.1).
+/// Requires an odd modulus of 2048 to 8192 bits, an odd exponent above 1, and no leading zeros (RFC
+/// 7518 section 6.3.1).
 fn modulus(alg: &'static RsaParameters, key: &RSAKeyParameters) -> Result<PublicKey, JwkError> {
     let (n, e) = (decode(&key.n)?, decode(&key.e)?);
     let long_enough = n.len() > MODULUS_MIN_BYTES || (n.len() == MODULUS_MIN_BYTES && n[0] >= 0x80);

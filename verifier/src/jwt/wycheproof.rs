@@ -76,8 +76,7 @@ fn all_signatures_of_rsa_with_2048_bits_match() {
     }
 }
 
-/// A signature must be accepted exactly if its vector calls it valid. What the vectors leave open
-/// must be refused.
+/// Only vectors marked `valid` may verify. Those marked `acceptable` must be rejected.
 fn all_match(key: &VerifyingKey, tests: Vec<Test>) {
     for test in tests {
         let (message, signature) = (

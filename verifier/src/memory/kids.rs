@@ -1,12 +1,11 @@
-//! The withdrawn keys.
+//! Tracks withdrawn signing keys.
 
 use super::{Full, Room, Until};
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The `kid` of each withdrawn key, and when the entry ends. A cluster withdraws few keys, so one
-/// list is enough.
+/// Withdrawn key IDs and their expiry times. Withdrawals are rare, so a list is enough.
 #[derive(Default)]
 pub(super) struct Kids {
     kids: ArcSwap<Vec<(String, Until)>>,
@@ -32,7 +31,7 @@ impl Kids {
             && self.kids.load().iter().any(|(known, _)| known == kid)
     }
 
-    /// Deletes the entries that have ended, except those of keys that are still published.
+    /// Deletes expired entries, except for keys that are still published.
     pub(super) fn sweep(&self, over: Until, published: &[String]) -> usize {
         let kids = self.kids.load();
         let left: Vec<_> = kids

@@ -33,8 +33,8 @@ use users::{UserHash, Users};
 /// The maximum number of stored revocations. It exceeds a node's limit of 2,000,000 because a
 /// verifier retains each revocation slightly longer.
 pub const REVOCATIONS_MAX: usize = 3_000_000;
-/// Nodes ask to keep each revocation for this much longer than its JWTs can live, in microseconds.
-/// So when a revocation is deleted, its JWTs have been expired for at least this long.
+/// Nodes add this margin to each revocation's retention, so its JWTs have been expired for at least
+/// this long when it is deleted.
 const KEPT_LONGER_US: u64 = 10_000_000;
 /// The number of shards, which are swept one at a time.
 pub(crate) const SWEEPS: usize = shards::SHARDS;
@@ -43,30 +43,30 @@ pub(crate) const SWEEPS: usize = shards::SHARDS;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Revocation {
-    /// What it ends.
+    /// The sessions or key being revoked.
     pub scope: Scope,
-    /// The reason that was given for it.
+    /// The caller-supplied reason.
     pub reason: Option<String>,
-    /// How long to keep it after its receipt, milliseconds on our boot clock: `until` - `at`.
+    /// How long to retain the revocation after receipt (`until` - `at`), on the local boot clock.
     pub keep_ms: u64,
 }
 
-/// What a revocation ends.
+/// The target of a revocation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Scope {
     /// One session.
     Session(SessionId),
-    /// The sessions of a user whose start entry has a log index below `rev_below`.
+    /// A user's sessions created at a log index below `rev_below`.
     User {
-        /// The user.
+        /// The user's ID.
         user_id: String,
         /// The first log index that is not covered.
         rev_below: u64,
-        /// The session that continues.
+        /// A session that is exempt.
         except: Option<SessionId>,
     },
-    /// All sessions whose start entry has a log index below `rev_below`.
+    /// All sessions created at a log index below `rev_below`.
     All {
         /// The first log index that is not covered.
         rev_below: u64,
@@ -78,26 +78,26 @@ pub enum Scope {
     },
 }
 
-/// A change of a session that applies at once, from the feed. The session continues, but its JWTs
-/// from before the change are refused.
+/// An immediate session change from the feed. The session stays active, but its older JWTs are
+/// rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub struct Change {
-    /// The session.
+    /// The changed session.
     pub session_id: SessionId,
-    /// The log index of the change. Newer JWTs name it in the claim `curfew_change`.
+    /// The change's log index. Newer JWTs carry it in the `curfew_change` claim.
     pub index: u64,
-    /// How long to keep it, as in [`Revocation`].
+    /// The retention time, as in [`Revocation`].
     pub keep_ms: u64,
 }
 
-/// What ended a JWT.
+/// The kind of revocation that covers a JWT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
 pub enum Ending {
     /// Its session was revoked.
     Session,
-    /// The sessions of its user were revoked.
+    /// Its user's sessions were revoked.
     User,
     /// All sessions were revoked.
     All,
@@ -113,33 +113,29 @@ pub struct Memory {
     kids: Kids,
     changes: Sessions<LastChange>,
     room: Room,
-    /// How many revocations were stored so far, plus one. Raised after the revocation is visible.
+    /// Starts at 1 and is incremented after each new entry becomes visible.
     news: AtomicU64,
-    /// How often the memory was cleared. Raised before the entries are deleted.
+    /// Incremented before the memory is cleared.
     clears: AtomicU64,
-    /// The latest boot clock reading at which expired entries were deleted, in microseconds. Raised
-    /// before they are deleted.
+    /// The boot time of the latest sweep. Updated before any entry is deleted.
     swept_us: AtomicU64,
-    /// Held while entries are stored or deleted, but not during lookups. Contains the `kid` of each
-    /// key in the current key set.
+    /// Serializes updates but not lookups. Also guards the IDs of the currently published keys.
     writing: Mutex<Vec<String>>,
 }
 
-/// The result of a lookup that matched.
+/// The reason a lookup rejected a JWT.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Found {
-    /// The JWT has ended.
     Ending(Ending),
-    /// The JWT is from before a change of its session.
+    /// The JWT predates a session change.
     Change,
 }
 
-/// The value of `Memory::news` at the last lookup that found no revocation for a JWT, or 0 before
-/// the first lookup.
+/// The `Memory::generation` at which a JWT was last found unrevoked, or 0 before its first lookup.
 #[derive(Default)]
 pub(crate) struct Alive(AtomicU64);
 
-/// The highest cutoff of the revocations that end all sessions.
+/// The highest cutoff that applies to all sessions.
 #[derive(Default)]
 struct All {
     rev_below: AtomicU64,
@@ -154,7 +150,7 @@ impl Default for Memory {
 
 #[doc(hidden)]
 impl Memory {
-    /// An empty memory with room for `max` revocations.
+    /// Creates an empty memory that holds up to `max` revocations.
     #[must_use]
     pub fn new(max: usize) -> Self {
         let room = Room {
@@ -179,7 +175,7 @@ impl Memory {
     /// after this method returns.
     ///
     /// # Errors
-    /// [`Full`]; the revocations that are already stored remain.
+    /// Returns [`Full`] at capacity. Existing entries are never evicted.
     pub fn remember(&self, revocation: &Revocation, now: Reading) -> Result<(), Full> {
         let _writing = self.writing();
         let until = until(now, revocation.keep_ms);
@@ -203,10 +199,10 @@ impl Memory {
         Ok(())
     }
 
-    /// Stores a change, as [`remember`](Self::remember) stores a revocation.
+    /// Like [`remember`](Self::remember), but stores a session change.
     ///
     /// # Errors
-    /// [`Full`].
+    /// Returns [`Full`] at capacity.
     pub fn remember_change(&self, change: &Change, now: Reading) -> Result<(), Full> {
         let _writing = self.writing();
         let last = LastChange {
@@ -231,8 +227,7 @@ impl Memory {
     /// call.
     #[must_use]
     pub fn ends(&self, _before: &Fresh, claims: &Claims) -> Option<Ending> {
-        // A withdrawn key comes first: nothing that it signed can be trusted, not even the session
-        // id.
+        // Check the key first, because a withdrawn key makes even the session ID untrustworthy.
         if self.kids.contains(&claims.kid) {
             Some(Ending::Key)
         } else {
@@ -249,8 +244,8 @@ impl Memory {
         claims: &Claims,
         alive: &Alive,
     ) -> Option<Found> {
-        // Read `news` before the lookup, so that the next lookup also covers anything that is
-        // stored during this one.
+        // Read the generation first, so that the next lookup covers anything stored during this
+        // one.
         let news = self.news.load(Ordering::Acquire);
         if alive.0.load(Ordering::Relaxed) == news {
             return None;
@@ -289,15 +284,14 @@ impl Memory {
             .then_some(Ending::User)
     }
 
-    /// Returns the number of times the memory was cleared, for [`has_kept`](Self::has_kept). Read
-    /// it before reading the lease that a lookup relies on.
+    /// Returns the counter for [`was_lookup_complete`](Self::was_lookup_complete). Read it before
+    /// the lease that the lookup relies on.
     pub(crate) fn clears(&self) -> u64 {
         self.clears.load(Ordering::Acquire)
     }
 
-    /// Whether a lookup that just found nothing searched a complete memory. A thread may be
-    /// suspended between the proof of freshness and the lookup, so a revocation may be missing if
-    /// the memory was cleared, or was swept long after the proof.
+    /// Whether a lookup that found nothing can be trusted. If the thread was suspended after its
+    /// freshness check, a clear or a much later sweep may have removed the revocation.
     pub(crate) fn has_kept(&self, before: &Fresh, clears: u64) -> bool {
         // The lookup must read its data before the two loads below.
         fence(Ordering::SeqCst);
@@ -306,15 +300,14 @@ impl Memory {
             && swept_us <= before.at().boot_us.saturating_add(KEPT_LONGER_US)
     }
 
-    /// Sets the `kid` of each key in the current key set. A withdrawn key is retained for as long
-    /// as the set contains it, regardless of JWT lifetimes, because an attacker who has the key can
-    /// sign JWTs with any expiration time.
+    /// Records the current key set. A withdrawal is retained for as long as the key is published,
+    /// because an attacker with the key can sign JWTs with any expiration time.
     pub(crate) fn published(&self, kids: Vec<String>) {
         *self.writing() = kids;
     }
 
-    /// Deletes revocations that expired at least `beyond_us` ago. The verifier retains each one
-    /// beyond its stated expiration for the leeway plus `max_staleness`.
+    /// Deletes revocations that expired at least `grace_us` ago. The verifier uses the leeway plus
+    /// `max_staleness` as the grace period.
     pub fn sweep(&self, now: Reading, beyond_us: u64) {
         for shard in 0..shards::SHARDS {
             self.sweep_shard(shard, now, beyond_us);
@@ -339,7 +332,7 @@ impl Memory {
         self.room.give_back(forgotten);
     }
 
-    /// Deletes everything, because it belongs to another cluster.
+    /// Deletes all entries. Used when the cluster ID changes.
     pub fn clear(&self) {
         let _writing = self.writing();
         self.clears.fetch_add(1, Ordering::Release);
@@ -352,13 +345,12 @@ impl Memory {
         self.room.give_back(forgotten);
     }
 
-    /// Locks the memory for changes.
     fn writing(&self) -> MutexGuard<'_, Vec<String>> {
         self.writing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How many revocations are stored. The cutoffs of one user count as one, and so do those for
-    /// all users.
+    /// Returns the number of entries. Cutoffs are merged into one entry per user and one global
+    /// entry.
     #[must_use]
     pub fn len(&self) -> usize {
         self.room.taken.load(Ordering::Relaxed)
@@ -379,7 +371,7 @@ impl std::fmt::Debug for Memory {
     }
 }
 
-/// Our clock may run fast, so the time that it shows for an entry must be longer than `keep_ms`.
+/// Computes an entry's expiry, with a margin in case the local clock runs fast.
 fn until(now: Reading, keep_ms: u64) -> Until {
     let keep_us = keep_ms.saturating_mul(1000);
     let keep_us = keep_us.saturating_add(keep_us.div_ceil(DRIFT_DIVISOR));

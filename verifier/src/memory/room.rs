@@ -28,6 +28,5 @@ impl Room {
     }
 }
 
-/// When an entry ends: seconds of the boot clock, rounded up. An entry at the largest value, after
-/// 136 years, never ends.
+/// Boot clock seconds, rounded up. The maximum value (136 years) never expires.
 pub(super) type Until = u32;

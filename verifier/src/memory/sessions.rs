@@ -13,15 +13,14 @@ pub(super) struct Sessions<V> {
     count: AtomicUsize,
 }
 
-/// What a table stores about a session.
+/// A value in a [`SessionTable`].
 pub(super) trait Entry: Copy {
-    /// When the entry ends.
     fn until(self) -> Until;
     /// Merges this entry with a later one for the same session.
     fn and(self, later: Self) -> Self;
 }
 
-/// A session that was revoked.
+/// A revoked session needs only an expiry.
 impl Entry for Until {
     fn until(self) -> Until {
         self
@@ -32,10 +31,9 @@ impl Entry for Until {
     }
 }
 
-/// The last change of a session that continues.
+/// The latest change to an active session.
 #[derive(Clone, Copy)]
 pub(super) struct LastChange {
-    /// Its log index.
     pub(super) index: u64,
     pub(super) until: Until,
 }
@@ -53,7 +51,7 @@ impl Entry for LastChange {
     }
 }
 
-/// The random bytes of a session id.
+/// A session ID used as a hash key.
 #[derive(PartialEq, Eq)]
 struct RandomPart([u8; 16]);
 
@@ -99,8 +97,8 @@ impl<V: Entry> Sessions<V> {
         self.shards.read(id.0[15]).get(&RandomPart(id.0)).copied()
     }
 
-    /// Deletes the entries of one part that end at `over` or before, and frees the space that the
-    /// part does not need.
+    /// Deletes a shard's entries that expire at or before `expired_until`, and returns their
+    /// number.
     pub(super) fn sweep(&self, part: usize, over: Until) -> usize {
         let mut part = self.shards.write(part as u8);
         let forgotten = forget(&mut part, |entry| entry.until() <= over);
@@ -119,8 +117,8 @@ impl<V: Entry> Sessions<V> {
     }
 }
 
-/// Removes the entries that are over. A table that is less than 3/8 full is made smaller, so that
-/// the cost of each entry stays bounded.
+/// Removes expired entries, and shrinks the table if it is less than 3/8 full to bound the memory
+/// per entry.
 pub(super) fn forget<K: Eq + Hash, V>(
     table: &mut HashMap<K, V, Spread>,
     is_over: impl Fn(&V) -> bool,

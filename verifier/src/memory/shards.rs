@@ -3,10 +3,8 @@
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// The number of shards.
 pub(super) const SHARDS: usize = 64;
 
-/// The shards.
 pub(super) struct Shards<T>(Box<[RwLock<T>]>);
 
 impl<T: Default> Default for Shards<T> {
@@ -16,14 +14,14 @@ impl<T: Default> Default for Shards<T> {
 }
 
 impl<T> Shards<T> {
-    /// Read-locks the shard that this byte of a key selects.
+    /// Read-locks the shard selected by `key_byte`.
     pub(super) fn read(&self, byte: u8) -> RwLockReadGuard<'_, T> {
         self.0[usize::from(byte) % SHARDS]
             .read()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Write-locks the shard that this byte of a key selects.
+    /// Write-locks the shard selected by `key_byte`.
     pub(super) fn write(&self, byte: u8) -> RwLockWriteGuard<'_, T> {
         self.0[usize::from(byte) % SHARDS]
             .write()
@@ -38,7 +36,7 @@ impl<T> Shards<T> {
     }
 }
 
-/// A hasher for keys that are already random bytes. It only spreads them, with a random factor.
+/// A randomly seeded multiplicative hash for keys that are already random.
 #[derive(Clone)]
 pub(crate) struct Spread(u64);
 
@@ -59,7 +57,6 @@ impl BuildHasher for Spread {
     }
 }
 
-/// The state of a hash calculation.
 pub(crate) struct Spreading {
     factor: u64,
     hash: u64,

@@ -45,7 +45,7 @@ fn revocation(scope: Scope, keep_ms: u64) -> Revocation {
     }
 }
 
-/// The model: stores every revocation as it came, and searches all of them.
+/// A reference model that stores every revocation and searches linearly.
 #[derive(Default)]
 struct Plain(Vec<(Scope, u64)>);
 
@@ -103,8 +103,8 @@ proptest! {
         }
     }
 
-    /// Whatever is swept and when, the memory ends every JWT that the model ends, and is empty at
-    /// last.
+    /// Regardless of sweep timing, the memory rejects every JWT that the model rejects, and
+    /// eventually empties.
     #[test]
     fn no_revocation_is_forgotten_too_early(
         steps in prop::collection::vec((any_scope(), 0u64..20_000, 0u64..5_000), 1..12),
@@ -121,7 +121,7 @@ proptest! {
                 prop_assert!(memory.ends(&fresh(), &claims).is_some() || !plain.ends(&claims, now_ms), "{:?} at {} of {:?}", claims, now_ms, plain.0);
             }
         }
-        // The drift and the rounding to whole seconds make the entries last longer.
+        // Allow for the drift margin and for rounding up to whole seconds.
         memory.sweep(at(now_ms + 20_000 + 20 + 1_000), beyond_ms * 1000);
         prop_assert!(memory.is_empty() || beyond_ms > 0);
         memory.sweep(at(now_ms + 20_000 + 20 + 1_000 + beyond_ms), beyond_ms * 1000);
@@ -170,7 +170,8 @@ fn memory_tells_what_ended_a_jwt() {
             Ending::Session,
             Ending::Session,
         ),
-        // For a verdict, a withdrawn key comes first. A watch reports the end of the session first.
+        // Verification reports the withdrawn key first, whereas a watch reports the revoked
+        // session.
         (
             Scope::Key {
                 kid: "kid-1".into(),

@@ -14,14 +14,12 @@ use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A user, as the first 96 bits of the SHA-256 of the user id. Finding a second user with the same
-/// bits takes 2^96 steps. Even then, one of the two users would be refused together with the other,
-/// and no revoked user would be accepted.
+/// The first 96 bits of a user ID's SHA-256 hash. A second preimage takes 2^96 steps to find, and
+/// could only cause a false rejection, never a false acceptance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct UserHash([u8; 12]);
 
 impl UserHash {
-    /// The key of a user id.
     pub(super) fn for_user(user_id: &str) -> Self {
         let hash = digest(&SHA256, user_id.as_bytes());
         Self(
@@ -40,7 +38,6 @@ impl Hash for UserHash {
     }
 }
 
-/// The cutoffs of all users.
 #[derive(Default)]
 pub(super) struct Users {
     shards: Shards<Part>,
@@ -60,11 +57,11 @@ struct UserCutoff {
     until: Until,
 }
 
-/// The session that the highest cutoff excepts.
+/// The session that is exempt from the highest cutoff.
 #[derive(Clone, Copy)]
 struct Exception {
     session: [u8; 16],
-    /// If the session began below this log index, it is revoked all the same.
+    /// The session is still revoked if it was created below this log index.
     floor: Index,
 }
 
@@ -173,8 +170,8 @@ impl Part {
     }
 }
 
-/// The exception of a new highest cutoff. The former highest cutoff is `reach`, and `before` is its
-/// exception.
+/// Returns the exemption for a new highest cutoff, given the previous highest cutoff and its
+/// exemption.
 fn above(except: Option<[u8; 16]>, reach: u64, before: Option<Exception>) -> Option<Exception> {
     let session = except?;
     let floor = before
@@ -187,8 +184,8 @@ fn above(except: Option<[u8; 16]>, reach: u64, before: Option<Exception>) -> Opt
 }
 
 impl Exception {
-    /// The exception after another cutoff that is not higher than the highest. `None` if it no
-    /// longer protects any session.
+    /// Applies a cutoff at or below `highest`. Returns `None` if the exemption no longer has any
+    /// effect.
     fn below(self, rev_below: u64, reach: u64, except: Option<[u8; 16]>) -> Option<Self> {
         if except == Some(self.session) {
             return Some(self);

@@ -42,7 +42,7 @@ impl Verify {
         Self(Gate::new(verifier))
     }
 
-    /// Sets where else a request may carry its JWT.
+    /// Sets where to look for a request's JWT.
     #[must_use]
     pub fn carried_by(mut self, carrier: Carrier) -> Self {
         self.0.carrier = carrier;
@@ -168,8 +168,8 @@ impl From<&Answer> for HttpResponse {
     }
 }
 
-/// A handler asked for [`Verified`], but the request has none: it carried no JWT, or the route is
-/// not behind [`Verify`].
+/// A handler requires [`Verified`], but the request has no JWT or the route is not behind
+/// [`Verify`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the request has no verified JWT")]
 pub struct NotVerified;

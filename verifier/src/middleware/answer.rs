@@ -7,7 +7,7 @@ use serde::Serialize;
 
 /// The realm of every challenge (RFC 6750, section 3). The nodes use the same one.
 const REALM: &str = "Bearer realm=\"curfew\"";
-/// The longest error code that is repeated from a node, in bytes.
+/// Maximum length of an error code forwarded from a node.
 const CODE_MAX_BYTES: usize = 64;
 
 /// The response to a rejected request: a status, headers, and a problem document (RFC 9457) in the
@@ -138,7 +138,7 @@ impl Answer {
         }
     }
 
-    /// Adds the id of the request to the body.
+    /// Adds the request ID to the body.
     #[must_use]
     pub fn to_request(self, request_id: &str) -> Self {
         Self {
@@ -160,19 +160,19 @@ impl Answer {
         }
     }
 
-    /// The HTTP status: 400, 401, 403 or 503. For a proxy 401 or 403.
+    /// Returns the HTTP status: 400, 401, 403, or 503. Proxy responses use only 401 and 403.
     #[must_use]
     pub fn status(&self) -> u16 {
         self.status
     }
 
-    /// The stable error code, which the body contains too.
+    /// Returns the stable error code, which also appears in the body.
     #[must_use]
     pub fn code(&self) -> &str {
         &self.code
     }
 
-    /// The headers, including the content type. Their names are in lower case.
+    /// Returns the headers, including the content type, with lowercase names.
     pub fn headers(&self) -> impl Iterator<Item = (&'static str, String)> {
         let always = [
             ("content-type", "application/problem+json".to_owned()),
@@ -188,7 +188,7 @@ impl Answer {
         always.into_iter().chain(challenge).chain(retry_after)
     }
 
-    /// The problem document.
+    /// Returns the problem document as JSON.
     #[must_use]
     pub fn body(&self) -> String {
         let Self {
@@ -212,7 +212,7 @@ impl Answer {
     }
 }
 
-/// The title and the detail for the client. Only the operator learns why a token is invalid.
+/// Deliberately doesn't reveal to the client why a token is invalid.
 fn words(why: &Refused) -> (&'static str, &'static str) {
     match why {
         Refused::Stale { .. } => (
@@ -243,7 +243,7 @@ fn words(why: &Refused) -> (&'static str, &'static str) {
     }
 }
 
-/// The error code. A code from a node is used only if it looks like one.
+/// Falls back to `token_invalid` if a node returned a malformed code.
 fn code(why: &Refused) -> String {
     let code = why.code();
     let is_code = (1..=CODE_MAX_BYTES).contains(&code.len())

@@ -1,10 +1,10 @@
 //! Prevents shared caches from serving one user's response to other users.
 
-/// With one of these directives, the service has decided who may store its response.
+/// Directives that explicitly allow or forbid shared caching.
 const DECIDED: [&str; 4] = ["public", "s-maxage", "private", "no-store"];
 
-/// The headers to append to a response that has passed the gate. `cache_control` has the values that
-/// the service has set.
+/// Returns the headers to append to a response, given the `Cache-Control` values that the service
+/// set.
 pub(super) fn headers<'a>(
     has_user: bool,
     cache_control: impl Iterator<Item = &'a [u8]>,

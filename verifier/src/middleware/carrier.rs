@@ -3,9 +3,8 @@
 use super::credential::is_credential;
 use std::sync::Arc;
 
-/// The longest cookie name, in bytes.
 const COOKIE_NAME_MAX_BYTES: usize = 256;
-/// The most tokens of one request that are verified.
+/// Maximum number of tokens to verify per request.
 const TOKENS_MAX: usize = 8;
 
 /// Where a request carries its JWT: in `Authorization: Bearer` (RFC 6750, section 2.1) and, if
@@ -33,7 +32,7 @@ pub enum Malformed {
     /// The header has the scheme `Bearer`, but no token follows.
     #[error("the Authorization header must be Bearer, one space and the token")]
     Header,
-    /// There are several cookies of this name with a token, and another site may have set one of
+    /// Several cookies with the configured name contain a token. Another site may have set one of
     /// them.
     #[error("there are several session cookies; send one")]
     TwoCookies,
@@ -68,12 +67,11 @@ impl Carrier {
         self.cookie.is_some()
     }
 
-    /// Finds the token in the values of `Authorization` and `Cookie`, for a service that verifies
-    /// only one. Returns `None` if the request has no token. The token of `Authorization` has
-    /// priority, because the client set it on purpose.
+    /// Extracts a single token, if any, from the `Authorization` and `Cookie` header values.
+    /// `Authorization` takes precedence because the client set it explicitly.
     ///
     /// # Errors
-    /// [`Malformed`] if it is not clear which token is meant.
+    /// Returns [`Malformed`] if the token is malformed or ambiguous.
     pub fn find<'a>(
         &self,
         authorization: impl IntoIterator<Item = &'a [u8]>,
@@ -88,11 +86,11 @@ impl Carrier {
         }
     }
 
-    /// Finds all tokens in the values of `Authorization` and `Cookie`, the one in the header first.
-    /// Verify each, and let [`one_user`](super::one_user) decide.
+    /// Extracts all tokens, starting with the bearer token. Verify each one and pass the results to
+    /// [`one_user`](super::one_user).
     ///
     /// # Errors
-    /// [`Malformed`] if it is not clear which tokens are meant.
+    /// Returns [`Malformed`] if the tokens are malformed or ambiguous.
     pub fn find_all<'a>(
         &self,
         authorization: impl IntoIterator<Item = &'a [u8]>,
@@ -136,10 +134,10 @@ impl Carrier {
     }
 }
 
-/// The tokens of a request that may be credentials of a Curfew cluster.
+/// A request's tokens that may be Curfew credentials.
 struct Found<'a> {
     bearer: Option<&'a str>,
-    /// Different ones, in their order.
+    /// Deduplicated, in request order.
     cookies: Vec<&'a str>,
 }
 
@@ -158,15 +156,15 @@ fn bearer<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Result<Option<&'a s
     if !scheme.eq_ignore_ascii_case(b"bearer") {
         return Ok(None);
     }
-    // RFC 6750, section 2.1: one space or more.
+    // RFC 6750, section 2.1 allows multiple spaces.
     let spaces = token.iter().take_while(|byte| **byte == b' ').count();
     one_word(&token[spaces..])
         .map(Some)
         .ok_or(Malformed::Header)
 }
 
-/// The cookies with this name that look like a credential. An empty cookie is one that the server
-/// has deleted.
+/// Returns the values of cookie `name` that look like credentials. Empty (deleted) cookies are
+/// skipped.
 fn tokens_in<'a>(name: &str, values: impl IntoIterator<Item = &'a [u8]>) -> Vec<&'a str> {
     let pairs = values
         .into_iter()
@@ -176,7 +174,7 @@ fn tokens_in<'a>(name: &str, values: impl IntoIterator<Item = &'a [u8]>) -> Vec<
         .filter_map(|pair| value_of(name.as_bytes(), pair.trim_ascii()))
         .filter_map(one_word)
     {
-        // More tokens than may be verified are an error, so further tokens need no check.
+        // One token over the limit is enough to reject the request, so skip the rest.
         if tokens.len() <= TOKENS_MAX && !tokens.contains(&token) && is_credential(token) {
             tokens.push(token);
         }
@@ -184,7 +182,7 @@ fn tokens_in<'a>(name: &str, values: impl IntoIterator<Item = &'a [u8]>) -> Vec<
     tokens
 }
 
-/// The value of a cookie with this name. Quotes around the value are dropped.
+/// Returns the unquoted value of `pair` if its name matches.
 fn value_of<'a>(name: &[u8], pair: &'a [u8]) -> Option<&'a [u8]> {
     let value = pair.strip_prefix(name)?.strip_prefix(b"=")?;
     Some(
@@ -306,7 +304,7 @@ mod tests {
 
     #[test]
     fn tokens_of_other_applications_are_ignored() {
-        // As Flask writes its cookie.
+        // A Flask session cookie.
         let flask = "session=eyJfZnJlc2giOmZhbHNlfQ.aUvVxQ.k0x";
         for cookies in [
             &["session=cft_a"][..],

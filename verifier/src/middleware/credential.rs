@@ -11,14 +11,14 @@ use serde_json::Value;
 /// The prefix of every session token.
 pub(super) const SESSION_TOKEN_PREFIX: &str = "cft_";
 
-/// The claim that every JWT of a cluster has.
+/// Every Curfew JWT has a `sid` claim.
 #[derive(Deserialize)]
 struct ClaimsWithSid {
     #[serde(default)]
     sid: Value,
 }
 
-/// The parameter that the header of every JWT has.
+/// Every JWT header has an `alg` parameter.
 #[derive(Deserialize)]
 struct HeaderWithKid {
     #[serde(rename = "alg")]
@@ -32,7 +32,7 @@ pub(super) fn is_credential(text: &str) -> bool {
 }
 
 /// Whether a JWT contains a session ID, or `None` if the string is not a JWT. If the claims are
-/// unreadable, returns whether the header contains a `kid`.
+/// unreadable, returns whether the header contains `alg`.
 fn names_session(text: &str) -> Option<bool> {
     let mut parts = text.split('.');
     let (header, payload, signature) = (parts.next()?, parts.next()?, parts.next()?);

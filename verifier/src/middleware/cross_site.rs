@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// any page, so a service that reads the JWT from a cookie must choose a rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CrossSite {
-    /// `None`: no request is checked.
+    /// `None` disables the check.
     trusted_origins: Option<Arc<[String]>>,
 }
 
@@ -56,7 +56,7 @@ impl CrossSite {
         }
     }
 
-    /// `authority` is that of the request's URI, which HTTP/2 has in place of `Host`.
+    /// `authority` comes from the request URI, which replaces `Host` in HTTP/2.
     pub(super) fn is_forged<'a>(
         &self,
         method: &str,
@@ -80,7 +80,7 @@ impl CrossSite {
     }
 }
 
-/// The scheme, and the host with a port that is not the scheme's own.
+/// Splits an origin into its scheme and authority, dropping the default port.
 fn place_of(origin: &str) -> Option<(&str, &str)> {
     let (scheme, place) = origin.split_once("://")?;
     let default_port = if scheme == "https" { ":443" } else { ":80" };

@@ -1,4 +1,4 @@
-//! The admission logic shared by the actix-web and tower middleware.
+//! Authentication logic shared by the actix-web and tower middleware.
 
 use super::{Answer, Carrier, CrossSite, one_user};
 use crate::{Verified, Verifier};
@@ -10,9 +10,9 @@ use std::sync::Once;
 pub(super) struct Gate {
     verifier: Verifier,
     pub(super) carrier: Carrier,
-    /// Whether a request without a token reaches the service too.
+    /// Whether to allow requests without a token.
     pub(super) optional: bool,
-    /// `None` if the service has not chosen.
+    /// `None` if the service has not configured a rule.
     pub(super) cross_site: Option<CrossSite>,
 }
 
@@ -30,7 +30,7 @@ impl Gate {
         self.carrier.reads_cookie() && self.cross_site.is_none()
     }
 
-    /// Warns once on standard error. The observer would not do, because many services have none.
+    /// Warns once, on standard error because many services have no observer.
     pub(super) fn warn_of_forged_requests(&self) {
         static WARNED: Once = Once::new();
         if self.takes_forged_requests() {
@@ -43,7 +43,7 @@ impl Gate {
         }
     }
 
-    /// Finds the JWTs of a request. In one that may be forged, only that of `Authorization` counts.
+    /// Extracts a request's JWTs, ignoring cookies if the request may be forged.
     pub(super) fn find<'a, Values: Iterator<Item = &'a [u8]>>(
         &self,
         method: &str,
@@ -65,7 +65,7 @@ impl Gate {
         bearer.ok_or_else(|| Box::new(Answer::cross_site()))
     }
 
-    /// Verifies the JWTs of a request. Returns `None` for a request that has none and needs none.
+    /// Verifies a request's JWTs. Returns `None` if there are none and authentication is optional.
     pub(super) async fn admit(
         &self,
         found: Result<Vec<&str>, Box<Answer>>,
@@ -124,8 +124,8 @@ pub(super) mod testing {
         verifier
     }
 
-    /// A fresh verifier, and two `Authorization` headers: one with a JWT of ada that it accepts,
-    /// and one with a JWT of a revoked session.
+    /// Returns a fresh verifier and two `Authorization` values: a valid JWT for ada, and a revoked
+    /// one.
     pub(crate) fn verifier_that_knows() -> (Verifier, String, String) {
         let (clock, signer) = (SetClock::new(), Signer::new("ES256", "key-1"));
         let core = fresh_core(&clock, &signer, settings());

@@ -40,7 +40,7 @@ impl VerifyLayer {
         Self(Gate::new(verifier))
     }
 
-    /// Sets where else a request may carry its JWT.
+    /// Sets where to look for a request's JWT.
     #[must_use]
     pub fn carried_by(mut self, carrier: Carrier) -> Self {
         self.0.carrier = carrier;
@@ -105,8 +105,7 @@ where
     S: Service<Request<B>, Response = Response<R>> + Clone + Send + 'static,
     S::Future: Send,
     B: Send + 'static,
-    // For the body of a refusal. The bodies of axum, hyper and reqwest can be built from a
-    // `String`.
+    // Needed to build rejection bodies. The axum, hyper, and reqwest body types all qualify.
     R: From<String>,
 {
     type Response = Response<R>;
@@ -118,8 +117,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        // The current service is ready, so it takes this request. Its clone may not be ready yet,
-        // and stays for the next one.
+        // Use the instance that was polled ready, because its clone may not be.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let gate = self.gate.clone();
@@ -174,7 +172,7 @@ mod tests {
     use std::convert::Infallible;
     use std::future::{Ready, ready};
 
-    /// Answers with the user of the request.
+    /// Responds with the authenticated user's ID.
     #[derive(Clone)]
     struct UserEcho;
 

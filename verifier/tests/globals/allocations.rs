@@ -15,7 +15,6 @@ fn cached_jwt_allocates_nothing() {
     let signer = Signer::new("ES256", "k1");
     let core = core(&signer, 1_024);
     let jwt = signer.jwt(&claims(1));
-    // With few and with many revocations to search.
     for revoked in [0, 1_000] {
         let revocations: Vec<Revocation> = (2..2 + revoked).map(revocation).collect();
         core.remember(&revocations, core.reading()).unwrap();
@@ -40,7 +39,8 @@ fn cached_jwt_allocates_nothing() {
             core.reading(),
         )
         .unwrap();
-        // The first call checks the signature. The second may allocate what this thread keeps.
+        // Warm up: the first call checks the signature, and the second may allocate thread-local
+        // state.
         for _ in 0..2 {
             core.verify(&jwt).unwrap();
         }
@@ -57,9 +57,8 @@ fn cached_jwt_allocates_nothing() {
     }
 }
 
-/// Measures the bytes that `remember` keeps. The numbers of revocations are chosen so that the
-/// tables have just grown, are nearly full, or are between. An entry costs most in a table that has
-/// just grown and is 7/16 full.
+/// The counts cover a range of load factors. The worst case is a table that has just grown and is
+/// 7/16 full.
 #[test]
 fn stored_session_takes_at_most_64_bytes() {
     let mut worst: f64 = 0.0;
@@ -112,7 +111,7 @@ fn sweep_frees_memory() {
     let mut after = AllocationInfo::default();
     let all = measure(|| {
         for n in 0..100_000 {
-            // Nine of ten revocations end soon.
+            // Nine out of ten revocations expire early.
             let keep_ms = if n % 10 == 0 { 1_000_000 } else { 10_000 };
             memory
                 .remember(
@@ -135,7 +134,7 @@ fn sweep_frees_memory() {
     );
 }
 
-/// Later releases may add members to any message.
+/// Later releases may add fields to any message.
 #[test]
 fn unknown_members_take_no_memory() {
     let mut tracker = Tracker::new(core(&Signer::new("ES256", "k1"), 16));
@@ -166,7 +165,7 @@ fn unknown_members_take_no_memory() {
             .is_ok())
             < 0.1
     );
-    // A stream keeps an event until it is complete, in a buffer that doubles.
+    // The stream parser buffers each event, doubling the buffer as needed.
     let hello = |tracker: &mut Tracker, text: &str| {
         tracker.opened();
         tracker
@@ -176,7 +175,7 @@ fn unknown_members_take_no_memory() {
     assert!(read("hello", &mut { hello }) < 8.0);
 }
 
-/// Bytes for each of `count` revocations.
+/// Returns the average memory use of `count` revocations.
 fn measure_kept(count: u64, scope: impl Fn(u64) -> Scope) -> f64 {
     let memory = Memory::default();
     let now = Reading {

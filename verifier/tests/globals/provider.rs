@@ -1,5 +1,5 @@
-//! The default crypto provider of `jsonwebtoken` belongs to the service. There is one for each
-//! process, so no other test in this binary may use it.
+//! Checks that the verifier never touches `jsonwebtoken`'s default crypto provider. The provider is
+//! process-wide, so no other test in this binary may use it.
 
 use crate::support::signer::Signer;
 use crate::support::{claims, core};
@@ -22,7 +22,7 @@ fn verifier_leaves_the_default_provider_alone() {
         }
     };
     verify_all();
-    // The first use of the default provider installs one too.
+    // Any use of the default provider would have installed one implicitly.
     assert!(
         OF_THE_SERVICE.install_default().is_ok(),
         "the verifier has installed or used a default provider"

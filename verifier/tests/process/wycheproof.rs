@@ -10,7 +10,7 @@ use jsonwebtoken::jwk::Jwk;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Defective vectors, for which the strict verifier is right.
+/// Vectors whose expected result is wrong.
 const JWS_EXCEPTIONS: &[(u64, &str)] = &[
     (346, "the key says PS256, the token PS384"),
     (347, "the key says ES521, which is no algorithm"),
@@ -22,9 +22,8 @@ const JWS_EXCEPTIONS: &[(u64, &str)] = &[
     (373, "marked valid, but has a question mark in its payload"),
 ];
 
-/// Key vectors that this layer does not judge. `Keys::from_jwks` checks key sets. A cluster makes
-/// its own keys, so the verifier looks for no weak RSA generator, and there are no HMAC keys in
-/// production.
+/// Vectors that don't apply to this layer. `Keys::from_jwks` checks key sets, and a cluster never
+/// generates ROCA or HMAC keys.
 const KEY_EXCEPTIONS: &[(u64, &str)] = &[
     (1, "a set with shared secrets and public keys"),
     (4, "a set with one kid twice"),
@@ -47,7 +46,7 @@ struct Vectors {
 
 #[derive(Deserialize)]
 struct Group {
-    /// A symmetric key has only this form.
+    /// The only field set for symmetric keys.
     private: Option<Value>,
     public: Option<Value>,
     tests: Vec<Test>,
@@ -71,8 +70,8 @@ fn vectors(file: &str) -> Option<Vectors> {
     Some(vectors)
 }
 
-/// The verifier supports no HMAC keys, but most vectors for malformed tokens use them. For these
-/// vectors the test computes the HMAC, and leaves every check of the encoding to the verifier.
+/// The verifier doesn't support HMAC, but most malformed-token vectors use it. The test therefore
+/// checks the HMAC itself and leaves all encoding checks to the verifier.
 enum Key {
     Public(Box<VerifyingKey>),
     Hmac { alg: String, key: Box<hmac::Key> },
@@ -152,7 +151,6 @@ fn key_vectors_match_with_known_exceptions() {
     only_these_disagree(vectors, KEY_EXCEPTIONS);
 }
 
-/// `Keys::from_jwks` refuses the sets that the vectors call bad.
 #[test]
 fn bad_key_sets_are_refused() {
     let Some(vectors) = vectors("json_web_key_test.json") else {
@@ -193,7 +191,7 @@ fn only_these_disagree(vectors: Vectors, exceptions: &[(u64, &str)]) {
         );
         for test in group.tests {
             let jws = test.jws;
-            // A JWS in JSON form is not compact. Its text must be refused too.
+            // The JWS JSON serialization is unsupported and must be rejected.
             let text = jws
                 .as_str()
                 .map_or_else(|| jws.to_string(), ToOwned::to_owned);
@@ -207,7 +205,7 @@ fn only_these_disagree(vectors: Vectors, exceptions: &[(u64, &str)]) {
     assert_eq!(found, expected, "disagreements: {disagreements:?}");
 }
 
-/// The usable keys of a JWK or a JWK Set.
+/// Returns the usable keys in a JWK or JWK Set.
 fn keys_of(mut jwk: Value) -> Vec<Key> {
     let jwks = jwk
         .get_mut("keys")

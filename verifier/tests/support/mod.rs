@@ -1,5 +1,4 @@
-//! Shared by the integration tests and the bench: a cluster key that signs, and a core that stays
-//! fresh while they run.
+//! Fixtures shared by the integration tests and benchmarks.
 
 #![allow(dead_code, reason = "each of them needs only a part")]
 
@@ -16,7 +15,7 @@ use std::sync::Arc;
 
 pub(crate) const ISSUER: &str = "http://127.0.0.1:7400";
 
-/// The claims that a node writes, for session number `n`.
+/// Returns typical claims for session number `n`.
 pub(crate) fn claims(n: u64) -> Value {
     let now = SystemClock.wall_ms() / 1000;
     json!({
@@ -25,7 +24,7 @@ pub(crate) fn claims(n: u64) -> Value {
     })
 }
 
-/// The id of session number `n`: it looks random, and is the same each time.
+/// Returns a deterministic, pseudorandom ID for session number `n`.
 pub(crate) fn session(n: u64) -> SessionId {
     let mut bytes = [0; 16];
     bytes.copy_from_slice(
@@ -34,7 +33,7 @@ pub(crate) fn session(n: u64) -> SessionId {
     SessionId(bytes)
 }
 
-/// A core that knows the key and is fresh for an hour.
+/// Returns a core that trusts `signer` and stays fresh for an hour.
 pub(crate) fn core(signer: &Signer, seen_max: usize) -> Arc<Core> {
     let core = Core::new(
         Settings {
@@ -58,7 +57,6 @@ pub(crate) fn core(signer: &Signer, seen_max: usize) -> Arc<Core> {
     Arc::new(core)
 }
 
-/// The revocation of session number `n`.
 pub(crate) fn revocation(n: u64) -> Revocation {
     Revocation {
         scope: Scope::Session(session(n)),

@@ -1,4 +1,4 @@
-//! A signing key of a cluster, for tests and benches.
+//! A JWT signer for tests and benchmarks.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-/// A signing key, and its public JWK as the cluster publishes it.
+/// A private key and its public JWK.
 pub(crate) struct Signer {
     pub(crate) kid: String,
     pub(crate) jwk: Value,
@@ -66,7 +66,7 @@ impl Signer {
         self.jwk["alg"].as_str().expect("a key says its algorithm")
     }
 
-    /// A JWT with these claims.
+    /// Signs a JWT with these claims.
     pub(crate) fn jwt(&self, claims: &Value) -> String {
         self.sign(
             &json!({"alg": self.alg(), "typ": "at+jwt", "kid": self.kid}).to_string(),
@@ -74,7 +74,7 @@ impl Signer {
         )
     }
 
-    /// Signs any header and any payload.
+    /// Signs an arbitrary header and payload.
     pub(crate) fn sign(&self, header: &str, payload: &str) -> String {
         let message = format!(
             "{}.{}",

@@ -18,7 +18,7 @@ pub(crate) const AUDIENCE: &str = "billing";
 /// The start time of a scenario, in seconds since the epoch.
 pub(crate) const NOW: u64 = WALL_MS / 1000;
 
-/// The keys that sign.
+/// The available signing keys.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) enum Key {
     /// ES256, kid `k1`.
@@ -78,7 +78,7 @@ impl Jwt {
         Self::by(Key::First, user, session, rev)
     }
 
-    /// A valid JWT that another key signs.
+    /// Like [`Self::valid`], but signed with `key`.
     pub(crate) fn by(key: Key, user: &str, session: u8, rev: u64) -> Self {
         let header = [
             ("alg", json!(key.alg())),
@@ -109,13 +109,13 @@ impl Jwt {
         }
     }
 
-    /// Replaces or adds a header member. `None` removes it.
+    /// Sets a header field. `None` removes it.
     pub(crate) fn header(mut self, name: &str, json: Option<&str>) -> Self {
         put(&mut self.header, name, json);
         self
     }
 
-    /// Replaces or adds a claim. `None` removes it.
+    /// Sets a claim. `None` removes it.
     pub(crate) fn claim(mut self, name: &str, json: Option<&str>) -> Self {
         put(&mut self.claims, name, json);
         self
@@ -153,7 +153,6 @@ fn object(members: &[(String, String)]) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-/// The header and the payload, as they are signed.
 pub(crate) fn message(header: &str, claims: &str) -> String {
     format!(
         "{}.{}",
@@ -166,7 +165,6 @@ pub(crate) fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The id of the session with this number.
 pub(crate) fn session_id(number: u8) -> String {
     format!("ses_{}", encode(&[number; 16]))
 }
@@ -188,7 +186,7 @@ impl Forge {
         self.sign_text(jwt.key, &jwt.message())
     }
 
-    /// Signs any text, and appends the signature.
+    /// Appends a signature to an arbitrary message.
     pub(crate) fn sign_text(&self, key: Key, message: &str) -> String {
         let bytes = message.as_bytes();
         let ec = |pair: &EcdsaKeyPair| {
@@ -213,7 +211,7 @@ impl Forge {
         format!("{message}.{}", encode(&signature))
     }
 
-    /// A well-known attack: an HMAC with the public key as the secret.
+    /// Forges an HMAC with the public key as the secret (an algorithm confusion attack).
     pub(crate) fn sign_with_public_key(&self, jwt: &Jwt) -> String {
         let message = jwt.message();
         let secret = hmac::Key::new(hmac::HMAC_SHA256, self.0.ec[0].public_key().as_ref());
@@ -221,7 +219,6 @@ impl Forge {
         format!("{message}.{}", encode(tag.as_ref()))
     }
 
-    /// A public key as a JWK.
     pub(crate) fn jwk(&self, key: Key) -> Value {
         let point = |pair: &EcdsaKeyPair| {
             let point = pair.public_key().as_ref().to_vec();

@@ -94,7 +94,6 @@ fn files_match_the_stories_in_code() {
     }
 }
 
-/// Our own verifier can read the examples in the documentation.
 #[test]
 fn examples_in_the_documentation_are_readable() {
     let page =

@@ -7,18 +7,18 @@ pub(crate) const WALL_MS: u64 = 1_767_261_600_000;
 /// The cluster ID used in scenarios.
 pub(crate) const CLUSTER: &str = "7f3ac210";
 
-/// A node.
+/// Generates feed messages. Each `ms` argument is the scenario time at which the message is sent.
 #[derive(Clone)]
 pub(crate) struct ScriptedNode {
     pub(crate) cluster: &'static str,
-    /// The id of its process.
+    /// Identifies the node's process.
     pub(crate) boot: &'static str,
-    /// The node's boot clock at the start of the scenario, in milliseconds.
+    /// The node's boot clock at the start of the scenario.
     pub t0_ms: u64,
     /// The last log index that the node has applied.
     pub(crate) index: u64,
     pub(crate) fresh: bool,
-    /// How old the node's knowledge is in each message, milliseconds.
+    /// The staleness reported in each message.
     pub(crate) staleness_ms: u64,
     pub(crate) max_staleness_ms: u64,
 }
@@ -33,7 +33,7 @@ pub(crate) const A: ScriptedNode = ScriptedNode {
     staleness_ms: 0,
     max_staleness_ms: 2_000,
 };
-/// Another node. Its clock has nothing in common with that of the first.
+/// A second node with an unrelated boot clock.
 pub(crate) const B: ScriptedNode = ScriptedNode {
     boot: "boot-b",
     t0_ms: 77_000,
@@ -50,12 +50,11 @@ pub(crate) fn moment(ms: u64) -> String {
 }
 
 impl ScriptedNode {
-    /// The position of the last applied log index.
     pub(crate) fn position(&self) -> String {
         format!("{}.{}", self.cluster, self.index)
     }
 
-    /// The same node at another log index.
+    /// Returns a copy of this node at a different log index.
     pub(crate) fn to(&self, index: u64) -> Self {
         Self {
             index,
@@ -75,7 +74,6 @@ impl ScriptedNode {
         }
     }
 
-    /// A `hello` that is sent at a moment.
     pub(crate) fn hello(&self, ms: u64, nonce: Option<&str>) -> String {
         format!(
             "retry: 1000\nid: {}\n{}",
@@ -84,7 +82,7 @@ impl ScriptedNode {
         )
     }
 
-    /// A `hello` that comes before a `resync`, and so has no id.
+    /// Builds the `hello` that precedes a `resync`.
     pub(crate) fn hello_without_id(&self, ms: u64, nonce: Option<&str>) -> String {
         let mut data = self.freshness_fields(ms);
         data.insert("subscriber".to_owned(), json!("1-subscriber"));
@@ -96,17 +94,16 @@ impl ScriptedNode {
         event("hello", &Value::Object(data))
     }
 
-    /// A heartbeat that is sent at a moment.
     pub(crate) fn beat(&self, ms: u64) -> String {
         format!("id: {}\n{}", self.position(), self.beat_without_id(ms))
     }
 
-    /// A heartbeat to a stream that is ahead of the node.
+    /// Builds a heartbeat for a subscriber that is ahead of this node.
     pub(crate) fn beat_without_id(&self, ms: u64) -> String {
         event("heartbeat", &Value::Object(self.freshness_fields(ms)))
     }
 
-    /// A page of the list that is sent at a moment.
+    /// Builds one page of the revocation list.
     pub(crate) fn list(
         &self,
         ms: u64,
@@ -128,7 +125,6 @@ impl ScriptedNode {
         Value::Object(body).to_string()
     }
 
-    /// The response to an acknowledgement, sent at a moment.
     pub(crate) fn ack(&self, ms: u64, nonce: Option<&str>) -> String {
         let mut body = self.freshness_fields(ms);
         if let Some(nonce) = nonce {
@@ -137,7 +133,7 @@ impl ScriptedNode {
         Value::Object(body).to_string()
     }
 
-    /// An event with the revocations of the log entry at the node's position.
+    /// Builds a revocation event at the node's position.
     pub(crate) fn revoked(&self, revocations: &[String]) -> String {
         let revocations = revocations.join(",");
         format!(
@@ -152,17 +148,16 @@ fn event(name: &str, data: &Value) -> String {
     format!("event: {name}\ndata: {data}\n\n")
 }
 
-/// A `resync` to the position of a node.
+/// Builds a `resync` event at the node's position.
 pub(crate) fn resync(node: &ScriptedNode) -> String {
     event("resync", &json!({"position": node.position()}))
 }
 
-/// Any other event without an `id:`.
 pub(crate) fn other(name: &str, data: &Value) -> String {
     event(name, data)
 }
 
-/// A revocation that was made at a moment and must be kept for `keep_ms`.
+/// Builds a revocation created at `ms` and retained for `retention_ms`.
 pub(crate) fn revocation(index: u64, ms: u64, keep_ms: u64, scope: &Value) -> String {
     let mut members = json!({"index": index, "reason": "logout", "at": moment(ms), "until": moment(ms + keep_ms)});
     if let (Value::Object(members), Value::Object(scope)) = (&mut members, scope) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// More than the number of parts of the memory. Each renewal sweeps one part.
+/// Enough renewals to sweep every shard, at one shard per renewal.
 const RENEWALS: usize = 1_000;
 
 /// Clocks that the scenario controls.
@@ -35,13 +35,12 @@ struct Run<'a> {
     clocks: Arc<ScenarioClock>,
     core: Arc<Core>,
     tracker: Tracker,
-    /// Whether the stream could not be read. Then the rest of it is ignored.
+    /// Set after a parse error. The rest of the stream is then ignored.
     broken: bool,
-    /// How many bytes of the stream the tracker gets at a time.
     at_a_time: usize,
 }
 
-/// Runs a scenario, delivering the stream in chunks of `at_a_time` bytes.
+/// Runs a scenario, delivering the stream in chunks of `chunk_size` bytes.
 pub(crate) fn run(scenario: &Scenario, at_a_time: usize) {
     let clocks = Arc::<ScenarioClock>::default();
     let settings = curfew_verifier::Settings {
@@ -73,11 +72,11 @@ impl Run<'_> {
     fn step(&mut self, step: &Step) -> Result<(), String> {
         self.clocks.boot_us.store(step.boot_us, Ordering::SeqCst);
         self.clocks.wall_ms.store(step.wall_ms, Ordering::SeqCst);
-        // Read the clocks at each step, so that a jump of the wall clock is seen.
+        // Read the clocks at every step to detect wall clock jumps.
         let _ = self.core.reading();
         match &step.act {
             Act::Ask(nonce) => self.tracker.asked(nonce),
-            // A response that cannot be used changes nothing. The following steps show that.
+            // Later steps check that an invalid response had no effect.
             Act::List(body) => drop(self.tracker.list(body.as_bytes())),
             Act::Ack(body) => drop(self.tracker.acknowledged(body.as_bytes())),
             Act::Jwks(name) => {
@@ -125,7 +124,7 @@ impl Run<'_> {
             match self.tracker.stream(piece) {
                 Ok(due) => keys |= due.keys,
                 Err(_) => {
-                    // The client does the same.
+                    // Close the stream, as the real client would.
                     self.tracker.closed();
                     self.broken = true;
                 }
@@ -179,7 +178,7 @@ impl Run<'_> {
         )
     }
 
-    /// Deletes all expired revocations: each renewal sweeps one part of the memory.
+    /// Renews the lease until every shard has been swept.
     fn forget_what_is_over(&self) {
         let lease = self.core.lease();
         (0..RENEWALS).for_each(|_| lease.into_iter().for_each(|lease| self.core.renew(lease)));

@@ -9,7 +9,6 @@ use std::fmt::Write as _;
 /// The verifier's boot clock at the start of a scenario.
 pub(crate) const BOOT_US: u64 = 1_000_000_000;
 
-/// One scenario.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Scenario {
@@ -17,13 +16,13 @@ pub(crate) struct Scenario {
     /// What the scenario demonstrates.
     pub(crate) says: String,
     pub(crate) settings: ScenarioSettings,
-    /// The responses of the JWKS route, by name.
+    /// JWKS response bodies, by name.
     pub(crate) jwks: BTreeMap<String, String>,
     pub(crate) jwts: BTreeMap<String, String>,
     pub(crate) steps: Vec<Step>,
 }
 
-/// The settings of the verifier.
+/// The verifier's settings.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ScenarioSettings {
@@ -32,7 +31,7 @@ pub(crate) struct ScenarioSettings {
     pub(crate) leeway_seconds: u64,
 }
 
-/// Something that happens, and the clocks at that moment.
+/// An action and the verifier's clock readings when it occurs.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub(crate) struct Step {
     pub(crate) boot_us: u64,
@@ -41,15 +40,14 @@ pub(crate) struct Step {
     pub(crate) act: Act,
 }
 
-/// What happens.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Act {
-    /// A request with this nonce leaves.
+    /// The verifier sends a request with this nonce.
     Ask(String),
-    /// The response to a request for the list arrives.
+    /// A revocation list response arrives.
     List(String),
-    /// The response to an acknowledgement arrives.
+    /// An acknowledgment response arrives.
     Ack(String),
     /// The JWKS with this name arrives.
     Jwks(String),
@@ -58,19 +56,18 @@ pub(crate) enum Act {
     /// Text arrives on the stream.
     Stream {
         text: String,
-        /// What the verifier must do at once, and nothing else. If absent, this is not checked.
+        /// The exact follow-up actions expected of the verifier. Not checked if absent.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         due: Option<Vec<String>>,
     },
-    /// The JWT with this name must get this verdict.
+    /// Asserts the verdict for the named JWT.
     Verify { jwt: String, verdict: Verdict },
-    /// Where the verifier must resume the stream.
+    /// Asserts the verifier's resume position.
     Position(String),
-    /// How many revocations the verifier must have stored.
+    /// Asserts the number of stored revocations.
     Remembered(usize),
 }
 
-/// The verdict on a JWT.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Debug)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Verdict {
@@ -83,7 +80,7 @@ pub(crate) enum Verdict {
 }
 
 impl Scenario {
-    /// The content of the file, with one line for each text and each step.
+    /// Serializes the scenario with one line per key set, JWT, and step.
     pub(crate) fn to_file(&self) -> String {
         let line = |value: &dyn erased::Line| value.line();
         let mut text = format!(
@@ -108,7 +105,7 @@ impl Scenario {
         text
     }
 
-    /// Without what is random each time: the keys, and what they have signed.
+    /// Blanks out the keys and JWTs, which differ on every run.
     pub(crate) fn without_chance(&self) -> Self {
         let blank = |texts: &BTreeMap<String, String>| {
             texts
@@ -125,7 +122,7 @@ impl Scenario {
 }
 
 mod erased {
-    /// A value that is written on one line of JSON.
+    /// Object-safe serialization to single-line JSON.
     pub(crate) trait Line {
         fn line(&self) -> String;
     }
@@ -142,11 +139,10 @@ mod erased {
 pub(crate) struct Teller {
     pub(crate) scenario: Scenario,
     pub(crate) forge: Forge,
-    /// The current scenario time, in microseconds.
     pub(crate) at_us: u64,
-    /// How far the verifier's wall clock is ahead of true time, milliseconds.
+    /// How far the verifier's wall clock is ahead of true time.
     pub(crate) wall_off_ms: i64,
-    /// How much more than true time the verifier's boot clock has advanced, microseconds.
+    /// How far the verifier's boot clock is ahead of true time.
     pub(crate) boot_off_us: i64,
     asked: u64,
 }
@@ -183,7 +179,6 @@ impl Teller {
         teller
     }
 
-    /// The current scenario time, in milliseconds.
     pub(crate) fn ms(&self) -> u64 {
         self.at_us / 1000
     }
@@ -200,14 +195,14 @@ impl Teller {
         self
     }
 
-    /// The verifier's boot clock now, microseconds.
+    /// Returns the verifier's current boot clock reading.
     pub(crate) fn boot_us(&self) -> u64 {
         (BOOT_US + self.at_us)
             .checked_add_signed(self.boot_off_us)
             .expect("the clock has begun")
     }
 
-    /// Adds a step at the current moment.
+    /// Adds a step at the current time.
     pub(crate) fn step(&mut self, act: Act) -> &mut Self {
         let wall_ms = (WALL_MS + self.ms())
             .checked_add_signed(self.wall_off_ms)
@@ -220,7 +215,7 @@ impl Teller {
         self
     }
 
-    /// A request leaves. Returns the nonce that it carries.
+    /// Adds a step that sends a request, and returns its nonce.
     pub(crate) fn ask(&mut self) -> String {
         self.asked += 1;
         let nonce = format!("nonce-{}", self.asked);
@@ -228,7 +223,7 @@ impl Teller {
         nonce
     }
 
-    /// Adds JWTs under names.
+    /// Signs and adds named JWTs.
     pub(crate) fn jwts(&mut self, jwts: &[(&str, Jwt)]) -> &mut Self {
         for (name, jwt) in jwts {
             self.scenario
@@ -238,13 +233,12 @@ impl Teller {
         self
     }
 
-    /// Adds a string that is not one of the cluster's JWTs.
+    /// Adds an arbitrary string as a token.
     pub(crate) fn token(&mut self, name: &str, text: String) -> &mut Self {
         self.scenario.jwts.insert(name.to_owned(), text);
         self
     }
 
-    /// Adds a JWKS, which arrives now.
     pub(crate) fn jwks(&mut self, name: &str, text: String) -> &mut Self {
         self.scenario.jwks.insert(name.to_owned(), text);
         self.step(Act::Jwks(name.to_owned()))
@@ -258,7 +252,7 @@ impl Teller {
         })
     }
 
-    /// Like `stream`. After the text, the verifier must do what is in `due`, and nothing else.
+    /// Like `stream`, but also asserts that exactly the actions in `due` follow.
     pub(crate) fn stream_due(&mut self, text: &str, due: &[&str]) -> &mut Self {
         self.step(Act::Stream {
             text: text.to_owned(),
@@ -278,21 +272,20 @@ impl Teller {
         })
     }
 
-    /// Adds the keys, an empty list and the first `hello` of `node`. The verifier is fresh from
-    /// then on.
+    /// Makes the verifier fresh by delivering the keys, an empty list, and a `hello` from `node`.
     pub(crate) fn begun(&mut self, node: &ScriptedNode) -> &mut Self {
         let keys = self.forge.jwks();
         self.jwks("all", keys).listed(node, &[]).follow(node)
     }
 
-    /// Adds a request for the list and its response.
+    /// Adds a revocation list request and its response.
     pub(crate) fn listed(&mut self, node: &ScriptedNode, revocations: &[String]) -> &mut Self {
         let nonce = self.ask();
         let body = node.list(self.ms(), Some(&nonce), revocations, None);
         self.step(Act::List(body))
     }
 
-    /// Opens a stream, whose `hello` arrives now.
+    /// Opens a stream and delivers its `hello`.
     pub(crate) fn follow(&mut self, node: &ScriptedNode) -> &mut Self {
         let nonce = self.ask();
         let hello = node.hello(self.ms(), Some(&nonce));

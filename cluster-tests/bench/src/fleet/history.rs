@@ -1,11 +1,9 @@
-//! The event history of one verifier, and totals for many. Timestamps come from the machine's
-//! monotonic clock, which all processes share.
+//! Tracks verifier events. Timestamps come from the monotonic clock, which all processes share.
 
 use curfew_verifier::Fact;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The kill of a node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Kill {
     pub(crate) url: String,
@@ -14,17 +12,17 @@ pub(crate) struct Kill {
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Census {
-    /// Verifiers that are fresh and follow a living node.
+    /// Verifiers that are fresh and connected to a live node.
     pub(crate) ready: u64,
     /// Verifiers that became stale after the kill.
     pub(crate) went_stale: u64,
-    /// When the last verifier of the killed node first followed another node.
+    /// The time by which all of the killed node's verifiers had failed over.
     pub(crate) last_moved_us: Option<u64>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct History {
-    /// When the verifier opened each stream, and at which node.
+    /// The time and node of each connection.
     streams: Vec<(u64, Arc<str>)>,
     following: Option<Arc<str>>,
     is_fresh: bool,
@@ -76,7 +74,7 @@ impl History {
 mod tests {
     use super::*;
 
-    /// One fact happens each microsecond from 1 on. Node `a` is killed at 4.
+    /// Replays one event per microsecond, starting at 1. Node `a` is killed at 4.
     fn census(facts: &[Fact]) -> (u64, u64, Option<u64>) {
         let mut history = History::default();
         (1..).zip(facts).for_each(|(at, it)| history.record(it, at));

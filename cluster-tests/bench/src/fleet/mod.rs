@@ -1,9 +1,9 @@
-//! Runs thousands of library verifiers that report when they switch nodes or become stale, neither
-//! of which `curfew bench revocation` reports.
+//! Runs thousands of verifiers and tracks when they switch nodes or become stale, which
+//! `curfew bench revocation` doesn't report.
 //!
 //! Each verifier has two connections, so a single process would reach its open file limit. The
-//! driver therefore starts copies of itself with [`PROCESS_ARGUMENT`]. Each copy reads JSON lines,
-//! first its settings and then census requests, and responds to each request with one line.
+//! driver therefore starts copies of itself with [`PROCESS_ARGUMENT`]. Each copy reads its settings
+//! as a JSON line, and then responds to each status request with one line.
 
 mod history;
 mod process;
@@ -20,7 +20,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 /// With this argument, the driver runs [`serve`].
 pub const PROCESS_ARGUMENT: &str = "verifier-process";
 
-/// The processes with the verifiers. They end when this is dropped.
+/// The verifier processes, which are killed on drop.
 #[derive(Debug)]
 pub(crate) struct Fleet(Vec<VerifierProcess>);
 
@@ -71,7 +71,7 @@ impl VerifierProcess {
 
 impl Drop for VerifierProcess {
     fn drop(&mut self) {
-        // The process may have ended by itself.
+        // The process may have already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,4 +1,4 @@
-//! One of the processes that run the verifiers.
+//! A worker process that runs verifiers.
 
 use super::history::{Census, History, Kill};
 use crate::program::allow_many_files;
@@ -11,12 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// The pause between the starts of two verifiers. Services do not all start at once.
+/// Staggers verifier startup, because real services don't all start at once.
 const START_PAUSE: Duration = Duration::from_millis(10);
 /// The open files that a process needs in addition to two connections per verifier.
 const FILES_BESIDE: u64 = 64;
 
-/// The settings of each process.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FleetSettings {
     pub(crate) verifiers: u64,

@@ -4,7 +4,7 @@
 use rustix::fs::statfs;
 use std::path::Path;
 
-/// Names of file systems by their magic numbers (statfs(2)).
+/// File system magic numbers from statfs(2).
 const KNOWN: &[(u64, &str)] = &[
     (0xef53, "ext4"),
     (0x5846_5342, "xfs"),
@@ -16,14 +16,14 @@ const KNOWN: &[(u64, &str)] = &[
 const TMPFS: u64 = 0x0102_1994;
 const RAMFS: u64 = 0x8584_58f6;
 
-/// A file system, by its magic number.
+/// A file system type, identified by its magic number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileSystem(u64);
 
-/// The file system that a directory is on.
+/// Detects the file system that contains `dir`.
 ///
 /// # Errors
-/// When the file system cannot be determined, with the reason.
+/// Fails if `statfs` fails.
 pub fn kind(folder: &Path) -> Result<FileSystem, String> {
     let received = statfs(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
     #[expect(clippy::cast_sign_loss, reason = "a magic number is bits")]
@@ -31,10 +31,10 @@ pub fn kind(folder: &Path) -> Result<FileSystem, String> {
 }
 
 impl FileSystem {
-    /// Checks that synced data is on a disk.
+    /// Checks that the file system is backed by a disk.
     ///
     /// # Errors
-    /// When the data would be in memory.
+    /// Fails for in-memory file systems.
     pub fn durable(self) -> Result<(), String> {
         if matches!(self.0, TMPFS | RAMFS) {
             return Err("the data would be in memory, where a sync costs nothing; TMPDIR names another place".to_owned());
@@ -42,7 +42,6 @@ impl FileSystem {
         Ok(())
     }
 
-    /// The name of the file system.
     #[must_use]
     pub fn name(self) -> String {
         KNOWN.iter().find(|it| it.0 == self.0).map_or_else(

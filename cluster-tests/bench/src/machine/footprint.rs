@@ -11,13 +11,13 @@ const BLOCK_BYTES: u64 = 512;
 /// The last two exist only during a compaction.
 const TABLES: [&str; 3] = ["tables", "tables.part", "tables.old"];
 
-/// The space of the tables, with their copies.
+/// Returns the disk usage of the tables, including compaction copies.
 pub(crate) fn tables_bytes(data_dir: &Path) -> u64 {
     disk_use(TABLES.map(|name| data_dir.join(name)).into()).1
 }
 
-/// The size of the rows, from the node's metrics. For a release without that gauge, it is the size
-/// of the newest snapshot, but at least `stored_bytes`.
+/// Reads the total row size from the node's metrics. For releases without that gauge, uses the
+/// larger of the newest snapshot's size and `stored_bytes`.
 pub(crate) fn rows_bytes(metrics: &str, data_dir: &Path, stored_bytes: u64) -> u64 {
     let gauge = |line| metric_value(line, "curfew_store_rows_bytes");
     if let Some(bytes) = metrics.lines().find_map(gauge) {
@@ -30,9 +30,9 @@ pub(crate) fn rows_bytes(metrics: &str, data_dir: &Path, stored_bytes: u64) -> u
     newest.map_or(0, |it| it.len()).max(stored_bytes)
 }
 
-/// The number of files below the folders, and their space.
+/// Returns the file count and disk usage of `dirs`, recursively.
 pub(crate) fn disk_use(mut folders: Vec<PathBuf>) -> (usize, u64) {
-    // The node may delete or rename a file at any moment. A renamed one must not count twice.
+    // Deduplicate by inode, because the node may rename a file during the scan.
     let mut by_inode = BTreeMap::new();
     while let Some(folder) = folders.pop() {
         for entry in entries(folder) {

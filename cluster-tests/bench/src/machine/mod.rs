@@ -1,4 +1,4 @@
-//! Describes the machine and the programs, for the lines above the table.
+//! Collects hardware details and software versions for the report header.
 
 pub mod disk;
 pub(crate) mod footprint;
@@ -13,7 +13,7 @@ use usage::field;
 
 const VERSION_WITHIN: Duration = Duration::from_secs(10);
 
-/// The processor, the memory, and the file system of `folder`.
+/// Describes the CPU, the memory, and the file system that contains `dir`.
 pub(crate) fn describe(folder: &Path) -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let processor = field("/proc/cpuinfo", "model name");
@@ -24,7 +24,7 @@ pub(crate) fn describe(folder: &Path) -> String {
     format!("{cores} cores of {processor}, with {memory_gib} GiB of memory and {disk}")
 }
 
-/// The versions of Curfew and of the installed peers.
+/// Returns the versions of Curfew and the installed peers.
 pub(crate) fn versions(options: &BenchOptions) -> Vec<String> {
     let programs = [&options.node, Path::new("etcd"), Path::new("redis-server")];
     let version = |program| {

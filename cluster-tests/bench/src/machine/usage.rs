@@ -16,20 +16,19 @@ pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
     Some(kib.parse::<u64>().ok()? * 1_024)
 }
 
-/// The bytes that a process has written to disks, with its standard error if that is a file.
+/// Returns the bytes that a process has written to disk, including redirected logs.
 pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
     field(&format!("/proc/{pid}/io"), "write_bytes")?
         .parse()
         .ok()
 }
 
-/// The user and system time of a process.
+/// Returns a process's user plus system CPU time.
 pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
     Some(process_ticks(&read_to_string(format!("/proc/{pid}/stat")).ok()?)? * TICK_US)
 }
 
-/// Waits until these processes are idle, so that the remaining work of one side does not slow down
-/// the other.
+/// Waits until the processes are idle, so that background work doesn't affect the next trial.
 pub(crate) fn wait_until_idle(pids: &[u32]) {
     let used_us = || pids.iter().filter_map(|pid| cpu_us(*pid)).sum::<u64>();
     for _ in 0..IDLE_WINDOWS_MAX {
@@ -41,7 +40,7 @@ pub(crate) fn wait_until_idle(pids: &[u32]) {
     }
 }
 
-/// The value in the line `name: value` of a file, without the unit `kB`.
+/// Reads the value from a `name: value` line, stripping any `kB` suffix.
 pub(crate) fn field(file: &str, name: &str) -> Option<String> {
     let text = read_to_string(file).ok()?;
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
@@ -49,11 +48,11 @@ pub(crate) fn field(file: &str, name: &str) -> Option<String> {
     Some(value.trim().to_owned())
 }
 
-/// The time of all processors since the machine started.
+/// CPU time across all cores since boot.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct MachineTicks {
     all: u64,
-    /// The time in which the host of a virtual machine ran something else.
+    /// Time that the hypervisor spent on other work.
     stolen: u64,
 }
 
@@ -63,7 +62,7 @@ impl MachineTicks {
     }
 
     fn parse(stat: &str) -> Option<Self> {
-        // Steal time is the eighth number. The numbers after it are also contained in the first two.
+        // Steal is the eighth field. The later fields are already included in the first two.
         let words = stat.split_whitespace().skip(1).take(8);
         let ticks: Vec<u64> = words.map_while(|it| it.parse().ok()).collect();
         Some(Self {

@@ -1,5 +1,4 @@
-//! Runs the bare actix-web server of `examples/bare.rs`. It shows what HTTP and JSON cost without
-//! Curfew.
+//! Runs `examples/bare.rs`, which measures the cost of HTTP and JSON alone.
 
 use crate::NoFigure;
 use crate::program::{self, Program};
@@ -9,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-/// How much the lengths of the two responses may differ.
+/// The allowed size difference between the node's response and this server's.
 const LENGTH_DIFFERENCE_BYTES_MAX: usize = 16;
 
 #[derive(Debug)]
@@ -19,7 +18,7 @@ pub(crate) struct BareServer {
 }
 
 impl BareServer {
-    /// Starts a server that answers every request as `node` answers `request`.
+    /// Starts a server that always returns `node`'s response to `request`.
     pub(crate) fn start(folder: &Path, node: SocketAddr, request: &[u8]) -> Result<Self, NoFigure> {
         let ask = |at| succeed(&mut Wire::open(at)?, request).map(|it| it.on_the_wire());
         let (response, response_file) = (ask(node)?, folder.join("bare.response"));

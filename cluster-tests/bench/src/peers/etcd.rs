@@ -1,5 +1,5 @@
-//! Runs three etcd nodes with default settings and builds requests for their JSON gateway, so that
-//! etcd writes as durably as Curfew and also responds over HTTP.
+//! Runs a three-node etcd cluster with default settings. Requests use its JSON gateway, so both
+//! durability and protocol overhead are comparable to Curfew's.
 
 use crate::NoFigure;
 use crate::program::{self, Program};
@@ -21,7 +21,7 @@ const VALUE_BYTES: usize = 200;
 pub(crate) struct Etcd {
     clients: Vec<SocketAddr>,
     programs: Vec<Program>,
-    // This field is dropped last, after the nodes have ended.
+    // Declared last so that it is dropped after the nodes exit.
     _data: TempDir,
 }
 
@@ -67,14 +67,13 @@ impl Etcd {
     }
 }
 
-/// A request that writes a value. The key must be valid base64: letters and digits, with a length
-/// that is a multiple of four.
+/// The key must be valid Base64: alphanumeric, with a length that is a multiple of four.
 pub(crate) fn put(at: SocketAddr, key: &str) -> Vec<u8> {
     let body = json!({"key": key, "value": STANDARD.encode([b'v'; VALUE_BYTES])});
     post(at, "/v3/kv/put", None, &body.to_string())
 }
 
-/// A request that reads a key. It is linearizable by default.
+/// Builds a read request, which is linearizable by default.
 pub(crate) fn range(at: SocketAddr, key: &str) -> Vec<u8> {
     post(at, "/v3/kv/range", None, &json!({"key": key}).to_string())
 }
@@ -103,7 +102,7 @@ fn command(nth: usize, client: SocketAddr, peers: &[SocketAddr]) -> Command {
     command
 }
 
-/// `None` if the node does not answer, or knows no leader.
+/// Returns `None` if the node is unreachable or has no leader.
 fn is_leader(at: SocketAddr) -> Option<bool> {
     let request = post(at, "/v3/maintenance/status", None, "{}");
     let reply = succeed(&mut Wire::open(at).ok()?, &request).ok()?;

@@ -1,4 +1,4 @@
-//! The programs with which Curfew is compared.
+//! The baselines that Curfew is compared against.
 
 pub(crate) mod bare;
 pub(crate) mod etcd;

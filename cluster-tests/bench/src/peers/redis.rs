@@ -1,4 +1,4 @@
-//! Runs Redis, which syncs every write.
+//! Runs Redis with `appendfsync always`.
 
 use crate::NoFigure;
 use crate::program::{self, Program};
@@ -31,7 +31,7 @@ impl Redis {
         Ok(Self { at, program })
     }
 
-    /// Starts a replica of this Redis, and waits until it has all data.
+    /// Starts a replica and waits for its initial sync.
     pub(crate) fn replica(&self, folder: &Path, password: &str) -> Result<Self, NoFigure> {
         let mut replica = Self::start(folder, password)?;
         let (at, ip, port) = (replica.at, self.at.ip(), self.at.port());

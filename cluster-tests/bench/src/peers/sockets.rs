@@ -15,13 +15,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-/// About as many bytes as the feed writes for the revocation of a session.
+/// Approximately the size of a revocation event in the feed.
 const FRAME: [u8; 330] = [b'.'; 330];
-/// The pause between two messages.
 const PAUSE: Duration = Duration::from_millis(100);
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// Sends messages to all sockets, and measures when the last socket was read.
+/// Broadcasts messages, and measures how long each takes to reach every socket.
 pub(crate) fn run(sockets: usize, writers: usize, messages: u64) -> Result<Delays, NoFigure> {
     program::allow_many_files();
     let (near, far) = connected(sockets)?;
@@ -40,7 +39,7 @@ pub(crate) fn run(sockets: usize, writers: usize, messages: u64) -> Result<Delay
             scope.spawn(move || write_all(part, &signals));
             signal
         };
-        // Dropping these ends the writers. They close their sockets, and that ends the readers.
+        // Dropping these stops the writers, which closes the sockets and stops the readers.
         let signals: Vec<Sender<()>> = (0..writers).map(start_writer).collect();
         let mut times_ms = Vec::new();
         for _ in 0..messages {
@@ -63,7 +62,7 @@ pub(crate) fn run(sockets: usize, writers: usize, messages: u64) -> Result<Delay
     })
 }
 
-/// Opens this many connections, and returns both ends of each.
+/// Returns the server and client ends of each connection.
 fn connected(sockets: usize) -> std::io::Result<(Vec<TcpStream>, Vec<TcpStream>)> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let at = listener.local_addr()?;
@@ -76,18 +75,18 @@ fn connected(sockets: usize) -> std::io::Result<(Vec<TcpStream>, Vec<TcpStream>)
     (0..sockets).map(pair).collect()
 }
 
-/// Writes one frame to each socket for each signal. Ends when the channel is closed.
+/// Writes a frame to every socket on each signal, until the channel closes.
 fn write_all(mut sockets: Vec<TcpStream>, signals: &Receiver<()>) {
     while signals.recv().is_ok() {
         for socket in &mut sockets {
-            // Ignore an error: the reader notices that bytes are missing.
+            // A failed write surfaces as a read timeout.
             let _ = socket.write_all(&FRAME);
         }
     }
 }
 
-/// Reads a frame from each socket, and sends the time when the last socket of a message was read.
-/// Ends when all sockets are closed.
+/// Reads frames until all sockets close. Sends a timestamp when a message has reached the last
+/// socket.
 fn read_all(sockets: &[TcpStream], unread: &AtomicUsize, last_read: &Sender<u64>) {
     let watch = || -> std::io::Result<_> {
         let poll = ReadableSockets::new()?;

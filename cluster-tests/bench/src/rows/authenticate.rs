@@ -37,7 +37,8 @@ pub(super) fn measure(
         wrk.run(turn, address(turn.side), &requests)
     })?;
     let by_jwt = bench.alternate(PEER, &pids, |turn| {
-        // A JWT is valid only for minutes. The peer gets the requests of Curfew's turn.
+        // JWTs expire within minutes, so fetch new ones each round. The peer reuses the same
+        // requests.
         if turn.side == Side::Curfew {
             let jwts = api.current_jwts(&node.sample)?;
             requests = jwts.iter().map(|it| request("session_jwt", it)).collect();

@@ -1,4 +1,4 @@
-//! Measures what continuous backup costs, and how long a restore takes.
+//! Measures continuous backup overhead and restore time.
 
 use super::CLIENTS;
 use super::beside_etcd::LOGIN_CLIENTS;
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 const PEER: &str = "no backups";
 const STORED_SESSIONS: u64 = 20_000;
-/// Turns are longer than in other rows, so that each one spans several segments.
+/// Lengthens each trial so that it spans several archive segments.
 const TURN_FACTOR: u64 = 2;
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -105,7 +105,7 @@ pub(super) fn restore(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
         nodes.readyz(1).filter(|response| response.status == 200)
     });
     let ready_ms = ms_since(began_us);
-    // The times count only if the node has its sessions.
+    // Verify that the sessions were restored.
     leader_api(&nodes).current_jwts(&sample)?;
     let what = format!("Restore of {} sessions from a directory", grouped(sessions));
     Ok(vec![

@@ -1,5 +1,5 @@
-//! Compares three nodes with three etcd nodes. On both sides, writes go to the leader and reads go
-//! to a follower. Each row uses new clusters.
+//! Compares three-node Curfew and etcd clusters. Writes go to the leader and reads go to a
+//! follower. Each benchmark starts new clusters.
 
 use super::CLIENTS;
 use crate::line::{Line, Unit};
@@ -13,9 +13,9 @@ use cluster_tests::load::wire::Wire;
 use serde_json::json;
 
 pub(super) const LOGIN_CLIENTS: u64 = 256;
-/// The number of sessions, and of keys, that the reads choose from.
+/// The number of distinct sessions or keys to read.
 const READ_KEYS: u64 = 10_000;
-/// The most single writes in one turn.
+/// Maximum number of sequential writes per trial.
 const SINGLE_WRITES: u64 = 1_000;
 
 pub(super) fn login(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {

@@ -1,4 +1,4 @@
-//! The time from SIGKILL of the leader until another node acknowledges a write.
+//! Measures the time from killing the leader until another node acknowledges a write.
 
 use crate::line::{Line, Unit};
 use crate::nodes::Nodes;
@@ -17,7 +17,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Vec<Line> {
 
 fn kill_to_write_ms(nodes: &Nodes) -> f64 {
     let (client, leader) = (nodes.client("failover"), nodes.all_fresh());
-    // After this write, the followers have just heard the leader, as they have under load.
+    // Write first to reset the followers' election timers, as steady load would.
     client.start_with_retry(leader, "before");
     let killed_us = now_us();
     nodes.kill(leader);

@@ -1,4 +1,4 @@
-//! The measurements. Each row gives one or more lines of the table.
+//! The benchmarks, each of which produces one or more report lines.
 
 mod authenticate;
 mod backup;
@@ -24,11 +24,10 @@ use super::{NoFigure, machine};
 use crate::machine::usage::MachineTicks;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// The clients of the rows that read under load, and of the session store.
+/// Client count for the read and session store benchmarks.
 const CLIENTS: u64 = 64;
 
-/// Measures the chosen rows, and prints the progress on standard error. If a row has no figure, the
-/// other rows are still measured.
+/// Runs the selected benchmarks, continuing after failures. Prints progress to standard error.
 #[must_use]
 pub fn measure(options: &BenchOptions) -> BenchReport {
     let progress = ProgressPrinter::begin();
@@ -73,7 +72,7 @@ fn measure_row(
     if !matches!(row, Row::Authenticate | Row::Restart | Row::Memory) {
         *full_node = None;
     }
-    // The logs of earlier rows must not be written to the disk while this row measures syncs.
+    // Flush earlier logs so that writeback doesn't distort sync latency.
     rustix::fs::sync();
     match row {
         Row::Authenticate => {
@@ -108,7 +107,7 @@ fn started<'a>(
     }
 }
 
-/// The test harness panics when something fails, and has printed the reason by then.
+/// Converts a harness panic into an error. The harness has already printed the details.
 fn catch_panic<T>(work: impl FnOnce() -> Result<T, NoFigure>) -> Result<T, NoFigure> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>();

@@ -1,5 +1,5 @@
-//! The time from sending an identity provider's logout token to a follower until every node's feed
-//! contains the revocation. A node rejects a session before its feed reports it.
+//! Measures how long an identity provider's logout takes to travel from a follower to every node's
+//! feed. A node rejects a session before its feed reports it.
 
 use crate::NoFigure;
 use crate::line::{Line, Unit};
@@ -10,7 +10,7 @@ use cluster_tests::mock::{ALLOW_LOOPBACK, MockProvider};
 use serde_json::json;
 
 const NODES: u64 = 3;
-/// The name of the application and of its provider, and the client id.
+/// Used as the application name, provider name, and client ID.
 const SHOP: &str = "shop";
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {

@@ -1,7 +1,7 @@
 //! Compares a refresh that does not rotate with an `authenticate` by session token, on one node.
 //!
-//! Both routes reuse a JWT for half of its lifetime. To make every request sign a new JWT, a turn
-//! waits that long and then uses each session once.
+//! Both routes reuse a JWT for half of its lifetime. To make every request sign a new JWT, each
+//! trial waits that long and then uses each session once.
 
 use crate::line::{Line, Unit};
 use crate::nodes::Nodes;
@@ -31,7 +31,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
         at: nodes.leader_api(),
         key: nodes.root_key(),
     };
-    // The sessions of both sides together stay below `actors.live_max`.
+    // Keep the total session count below `actors.live_max`.
     let count = bench.options.size(40_000, 1_000);
     let refreshes = refresh_requests(api, count)?;
     let sessions = api.start_sessions("user", count, count)?;

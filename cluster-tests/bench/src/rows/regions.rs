@@ -15,12 +15,12 @@ use std::time::Duration;
 const NODES: u64 = 3;
 const ROUND_TRIPS_MS: [u64; 3] = [16, 80, 240];
 const READS: usize = 7;
-/// Until a node that has started has measured the distances.
+/// Time for a newly started node to measure its peer latencies.
 const SETTLE: Duration = Duration::from_secs(7);
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
     let nodes = Nodes::form_behind_relays(bench.options, NODES);
-    // A new leader has more to do if the log is long.
+    // Populate the log, because a long log makes failover more expensive.
     let (at, key) = (nodes.leader_api(), nodes.root_key());
     NodeApi { at, key }.start_sessions("earlier", bench.options.size(40_000, 1_000), 1)?;
     let distances = ROUND_TRIPS_MS

@@ -11,7 +11,7 @@ use crate::session_store::{DATA_BYTES, SessionStore};
 use cluster_tests::clock::now_us;
 use cluster_tests::facts::wait_for;
 
-/// The default of the policy's `visitors_max`. The sessions with data have no user.
+/// The default `visitors_max`, which applies because the stored sessions are anonymous.
 const VISITORS_MAX: u64 = 1_000_000;
 
 pub(super) fn restart(bench: &Bench<'_>, node: &FullNode) -> Result<Vec<Line>, NoFigure> {
@@ -21,7 +21,7 @@ pub(super) fn restart(bench: &Bench<'_>, node: &FullNode) -> Result<Vec<Line>, N
         at: node.nodes.leader_api(),
         key: node.nodes.root_key(),
     };
-    // The times count only if the node still has its sessions.
+    // Verify that the sessions survived the restarts.
     api.current_jwts(&node.sample)?;
     let sessions = grouped(bench.options.sessions());
     let what = format!("Restart of a node with {sessions} sessions, until it is ready");

@@ -1,6 +1,6 @@
-//! Measures a web framework's session store against a follower in a three-node cluster. The peer is
-//! one Redis server that syncs every write. For one line, Redis has two replicas and each write
-//! waits for one of them.
+//! Measures a session store workload against a follower in a three-node cluster. The peer is one
+//! Redis server that syncs every write. One variant adds two Redis replicas and waits for one of
+//! them.
 
 use super::CLIENTS;
 use crate::line::{Line, Unit};
@@ -16,10 +16,9 @@ use cluster_tests::clock::{now_us, park};
 use std::time::Duration;
 
 const PEER: &str = "one Redis";
-/// The number of sessions that the reads and writes choose from.
 const SESSIONS: u64 = 20_000;
 const LARGE_DATA_BYTES: usize = 5_000;
-/// The rate that sizes the warm-up.
+/// The throughput estimate that determines the warm-up's request count.
 const GUESSED_PER_SECOND: f64 = 5_000.0;
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 
@@ -98,7 +97,7 @@ impl BothStores {
         self.rates(bench, &["SET", &key(RANDOM), &data])
     }
 
-    /// Changes sessions without a pause, and measures what that costs a node.
+    /// Measures each node's resource usage under sustained writes.
     fn lasting_costs(&self, bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {
         let (ids, pids) = (self.nodes.running(), self.nodes.pids());
         let written = || {
@@ -165,7 +164,6 @@ impl BothStores {
         Ok(lines)
     }
 
-    /// The ID and the role of each node.
     fn roles(&self) -> Vec<(u64, &'static str)> {
         let (leader, receiver) = (self.nodes.wait_leader(), self.nodes.a_follower());
         let role = |id| match id {
@@ -182,7 +180,8 @@ impl BothStores {
         used.ok_or(NoFigure::because("/proc does not show a node's CPU time"))
     }
 
-    /// redis-benchmark cannot send `WAIT` after each write, so both sides get our own clients.
+    /// Uses our own clients on both sides, because redis-benchmark can't send `WAIT` after each
+    /// write.
     fn replicated_writes(&self, bench: &Bench<'_>) -> Result<Rounds<f64>, NoFigure> {
         let replica = || (self.redis).replica(&bench.options.dir, self.nodes.root_key());
         let replicas = [replica()?, replica()?];
@@ -194,8 +193,8 @@ impl BothStores {
         })
     }
 
-    /// redis-benchmark takes a number of requests, not a time. So the rate of a side's last turn
-    /// gives the number for its next turn.
+    /// redis-benchmark takes a request count rather than a duration, so each trial's count is
+    /// derived from the previous trial's rate.
     fn rates(&self, bench: &Bench<'_>, command: &[&str]) -> Result<Rounds<f64>, NoFigure> {
         let mut last_rates = [GUESSED_PER_SECOND; 2];
         bench.alternate(PEER, &self.pids(), |turn| {

@@ -1,4 +1,5 @@
-//! Kills the leader, which a third of many verifiers follow. Each round has a new cluster.
+//! Measures verifier failover by killing the leader, which serves a third of the verifiers. Each
+//! round uses a new cluster.
 
 use crate::NoFigure;
 use crate::fleet::{Census, Fleet, FleetSettings, Kill};
@@ -10,10 +11,11 @@ use cluster_tests::clock::{now_us, park};
 use std::time::Duration;
 
 const PROCESSES: u64 = 4;
-/// A census takes processor time from the verifiers, so it is rare. The verifiers record the times.
+/// Poll rarely to save CPU. This doesn't affect precision, because verifiers record their own
+/// timestamps.
 const CENSUS_INTERVAL: Duration = Duration::from_secs(1);
 const CENSUSES_MAX: u64 = 30;
-/// Longer than a lease. So the verifiers rely on no lease from before this pause.
+/// Long enough for all earlier leases to expire.
 const SETTLE: Duration = Duration::from_secs(3);
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {

@@ -1,5 +1,5 @@
-//! The time from the acknowledgement of a revocation until the last of many verifiers rejects the
-//! session, as measured by `curfew bench revocation`. The peer is the same number of bare sockets.
+//! Uses `curfew bench revocation` to measure how long an acknowledged revocation takes to reach all
+//! verifiers. The peer is the same number of bare sockets.
 
 use crate::line::{Line, Unit};
 use crate::nodes::Nodes;
@@ -9,7 +9,7 @@ use crate::rounds::{Bench, Side};
 use crate::{NoFigure, revocations};
 
 const NODES: u64 = 3;
-/// Revocations are rare, so a turn is this many times as long as in other rows.
+/// Lengthens each trial to compensate for the low revocation rate.
 const TURN_FACTOR: u64 = 2;
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<Line>, NoFigure> {

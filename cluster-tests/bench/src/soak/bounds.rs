@@ -1,4 +1,4 @@
-//! How much disk and memory a node may use for what it stores.
+//! Disk and memory limits, as a function of the amount of stored data.
 
 use super::samples::{Figure, NodeSample};
 
@@ -7,29 +7,28 @@ const MIB_IN_MB: f64 = 1.048_576;
 const TABLES_TIMES_ROWS: f64 = 3.0;
 const TABLES_BASE_MB: f64 = 32.0;
 
-/// The tables, two snapshots, and the snapshot that the node is writing.
+/// Allows for the tables, two snapshots, and one snapshot in progress.
 const DISK_TIMES_ROWS: f64 = 6.0;
-/// The log since the last snapshot has at most this size, or that of the rows.
+/// Between snapshots, the log grows by this much or by the total row size, whichever is larger.
 const NEW_LOG_MB: f64 = 256.0 * MIB_IN_MB;
-/// Mostly the log before the last snapshot.
+/// Mostly log entries retained from before the last snapshot.
 const DISK_BASE_MB: f64 = 400.0 * MIB_IN_MB;
 
 const MEMORY_BASE_MB: f64 = 200.0;
 const MEMORY_TIMES_ROWS: f64 = 2.0;
 const MEMORY_PER_SESSION_MB: f64 = 400e-6;
-/// With more rows, a node uses huge pages, which leave some memory unused.
+/// Above this total row size, a node uses huge pages, which waste some memory.
 const HUGE_PAGES_FROM_MB: f64 = 32.0 * MIB_IN_MB;
 const HUGE_PAGES_MB: f64 = 150.0;
 
-/// The node reports its rows itself, so a leak of rows would raise all other bounds. This factor
-/// leaves room for unused sessions that have not expired yet.
+/// The row size needs its own limit, because leaked rows would raise all the others. The factor
+/// allows for abandoned sessions that haven't expired yet.
 const ROWS_TIMES_STORED: f64 = 2.0;
-/// The record of a session, which stays for a while after its end.
+/// The size of a session record, which is retained briefly after the session ends.
 const RECORD_MB: f64 = 250e-6;
 const ROWS_BASE_MB: f64 = 8.0;
 
-/// The most that a figure may be while the load has stored `stored_mb` of data. `None` if the
-/// figure has no bound, or the node gave no metrics.
+/// Returns the limit for a metric, or `None` if it has none or the sample is incomplete.
 pub(super) fn bound_mb(figure: Figure, node: &NodeSample, stored_mb: f64) -> Option<f64> {
     let rows = *node.figures.get(&Figure::RowsMb)?;
     let sessions = *node.figures.get(&Figure::Sessions)?;

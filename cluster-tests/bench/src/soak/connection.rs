@@ -7,18 +7,17 @@ use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use serde_json::Value;
 use std::io;
 
-/// Why a request had no success.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestError {
-    /// The cluster was unavailable, and has done nothing.
+    /// The cluster was unavailable.
     NotDone(String),
-    /// A write may be done, also later.
+    /// The write may have been applied, or may be applied later.
     Unknown(String),
-    /// A correct cluster never responds like this.
+    /// The response indicates a bug.
     Wrong(String),
 }
 
-/// Opens each connection at its first use, and again after a failure.
+/// Connects lazily, and reconnects after a failure.
 pub(super) struct Connections<'a> {
     cluster: &'a TestCluster,
     node: u64,
@@ -36,7 +35,7 @@ impl<'a> Connections<'a> {
         }
     }
 
-    /// Returns the body of a response with the status `expected`.
+    /// Sends a request, and returns the body if the status is `expected`.
     pub(super) fn http(
         &mut self,
         method: &str,

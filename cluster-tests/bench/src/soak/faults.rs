@@ -1,4 +1,4 @@
-//! Rotates the signing key, and kills nodes and starts them again.
+//! Injects signing key rotations and node crashes.
 
 use super::journal::{Journal, Kill, retry};
 use super::{NODES, SoakOptions, expect_status};
@@ -11,13 +11,13 @@ use std::time::Duration;
 const DOWN_FOR: Duration = Duration::from_secs(1);
 /// The time limit for a node to load its sessions and to catch up.
 const READY_WITHIN: Duration = Duration::from_secs(240);
-/// The time limit for a rotation, for a transfer of the leadership, and for finding the leader.
+/// Applies to key rotation, leadership transfer, and leader discovery.
 const DONE_WITHIN: Duration = Duration::from_secs(30);
 
-/// Rotates the signing key at each of its times.
 pub(super) fn rotate_keys(cluster: &TestCluster, journal: &Journal, options: &SoakOptions) {
     let client = cluster.client("rotations");
-    // A policy cannot publish a key for less than a minute, so a rotation may be too early for it.
+    // Force the rotation, because the next key may not have been published for the minimum of one
+    // minute.
     let body = json!({"force": true});
     for second in options.every(options.rotate_every) {
         journal.wait_until(second);
@@ -37,8 +37,8 @@ pub(super) fn rotate_keys(cluster: &TestCluster, journal: &Journal, options: &So
     }
 }
 
-/// Kills the leader and a follower in turn, but never the node `spared`. In between, starts each
-/// node again that has ended by itself.
+/// Alternately kills the leader and a follower, but never `spared_node`. Also restarts nodes that
+/// crash unexpectedly.
 pub(super) fn kill_nodes(
     cluster: &TestCluster,
     journal: &Journal,

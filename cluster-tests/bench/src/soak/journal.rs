@@ -8,10 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The most failed checks that are kept in words.
+/// Maximum number of failure messages to retain.
 const PROBLEMS_MAX: usize = 100;
 
-/// The clock and the record of one run.
 #[derive(Debug)]
 pub(super) struct Journal {
     began_us: u64,
@@ -20,7 +19,7 @@ pub(super) struct Journal {
     counts: Mutex<Counts>,
 }
 
-/// A node that gets requests and is sampled.
+/// A node that receives requests and is sampled.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReadyNode {
     pub(super) pid: u32,
@@ -28,28 +27,27 @@ pub(super) struct ReadyNode {
     pub(super) is_doomed: bool,
 }
 
-/// What has happened so far.
+/// Running totals for the soak test.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Counts {
-    /// Acknowledged starts of the load.
+    /// Acknowledged logins.
     pub starts: u64,
-    /// Touches of the load: accepted authentications, and `TOUCH`.
+    /// Successful authentications and `TOUCH` commands.
     pub authentications: u64,
-    /// Acknowledged revocations of the load.
+    /// Acknowledged logouts.
     pub revocations: u64,
-    /// Reads that returned the right data.
+    /// Reads that returned the expected data.
     pub reads: u64,
-    /// Acknowledged changes of data.
+    /// Acknowledged data updates.
     pub changes: u64,
     /// Acknowledged renewals.
     pub renewals: u64,
-    /// Sessions that were refused after their logout or their expiry.
+    /// Sessions that were correctly rejected after logout or expiry.
     pub ended_checks: u64,
-    /// The data of the sessions that the load uses now.
+    /// Total data size of the sessions in use.
     pub stored_bytes: u64,
-    /// Rotations of the signing key.
+    /// Signing key rotations.
     pub rotations: u64,
-    /// The kills, in their order.
     pub kills: Vec<Kill>,
     /// Failed requests, lost streams and stale verifiers, by kind.
     pub failures: BTreeMap<String, Failures>,
@@ -67,20 +65,16 @@ impl Counts {
     }
 }
 
-/// One kill of a node.
 #[derive(Debug, Clone, Serialize)]
 pub struct Kill {
-    /// The second of the run.
+    /// Seconds since the run started.
     pub second: u64,
-    /// The killed node.
     pub node: u64,
-    /// Whether it was the leader.
     pub was_leader: bool,
     /// The time until the node was ready again.
     pub down_ms: u64,
 }
 
-/// How often one kind of failure happened.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Failures {
     /// While a node was down or starting.
@@ -90,7 +84,7 @@ pub struct Failures {
 }
 
 impl Journal {
-    /// Begins the run now, with these nodes and their process ids.
+    /// Starts the clock. `nodes` contains `(node ID, PID)` pairs.
     pub(super) fn begin(nodes: impl IntoIterator<Item = (u64, u32)>) -> Self {
         let journal = Self {
             began_us: now_us(),
@@ -104,17 +98,15 @@ impl Journal {
         journal
     }
 
-    /// The time since the beginning.
     pub(super) fn elapsed_us(&self) -> u64 {
         now_us() - self.began_us
     }
 
-    /// Whole seconds since the beginning.
     pub(super) fn second(&self) -> u64 {
         self.elapsed_us() / SECOND_US
     }
 
-    /// Blocks until this second of the run.
+    /// Sleeps until `second` seconds into the run.
     pub(super) fn wait_until(&self, second: u64) {
         park(Duration::from_micros(
             (second * SECOND_US).saturating_sub(self.elapsed_us()),
@@ -134,7 +126,7 @@ impl Journal {
         self.nodes().insert(id, ReadyNode { pid, is_doomed });
     }
 
-    /// One of the ready nodes, another one for each `turn`. `None` if no node is ready.
+    /// Selects a ready node in round-robin order, or `None` if none is ready.
     pub(super) fn ready_node(&self, turn: u64) -> Option<u64> {
         let nodes = self.nodes();
         let nth = turn.checked_rem(nodes.len() as u64)?;
@@ -145,7 +137,7 @@ impl Journal {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts a failure that a disturbed or busy cluster may cause.
+    /// Counts a transient failure, which doesn't fail the run.
     pub(super) fn count_failure(&self, kind: String) {
         let healthy = self.nodes().values().filter(|node| !node.is_doomed).count();
         let mut counts = self.counts();
@@ -157,7 +149,7 @@ impl Journal {
         }
     }
 
-    /// Records and prints a failed check, once. The run then fails.
+    /// Fails the run, logging each distinct problem once.
     pub(super) fn fail(&self, problem: String) {
         let mut counts = self.counts();
         if counts.problems.len() < PROBLEMS_MAX && !counts.problems.contains(&problem) {
@@ -167,11 +159,11 @@ impl Journal {
     }
 }
 
-/// Calls `attempt` with its number until it succeeds. Unlike the waits of [`cluster_tests::facts`], it does
-/// not panic: a run of hours must reach its report.
+/// Retries `attempt` until it succeeds. Unlike the harness's wait helpers, this never panics, so
+/// that a long run still produces its report.
 ///
 /// # Errors
-/// The last error, when the time is up.
+/// Returns the last error on timeout.
 pub(super) fn retry<T>(
     within: Duration,
     mut attempt: impl FnMut(u64) -> Result<T, String>,

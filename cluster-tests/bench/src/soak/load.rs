@@ -15,19 +15,17 @@ use std::time::Duration;
 /// The mean time between two requests for a session.
 const VISIT_EVERY_SECONDS: u64 = 5;
 const SESSIONS_MAX: u64 = 100_000;
-/// The requests that one client sends in a second.
+/// Requests per second per client.
 const CLIENT_RATE: u64 = 20;
-/// Each client has six connections, and a process may often have only 1,024 open files.
+/// Each client has six connections, and the open file limit is often 1,024.
 const CLIENTS_MAX: u64 = 100;
-/// The load makes up for a pause of at most this long.
+/// After a stall, clients catch up on at most this much missed load.
 const BACKLOG_MAX_US: u64 = 2 * SECOND_US;
 
-/// The number of sessions in use at this rate.
 pub(super) fn sessions(rate: u64) -> u64 {
     (rate * VISIT_EVERY_SECONDS).min(SESSIONS_MAX)
 }
 
-/// Runs the load until the end of the soak.
 pub(super) fn run(cluster: &TestCluster, journal: &Journal, options: &SoakOptions) {
     let (rate, rng) = (options.all_requests(), Rng::of_this_run("soak"));
     let clients = rate.div_ceil(CLIENT_RATE).min(CLIENTS_MAX);
@@ -68,7 +66,7 @@ struct Client<'a> {
     options: &'a SoakOptions,
     rng: Rng,
     places: Vec<Option<Session>>,
-    /// Sessions that were logged out or left to expire, by the time of their check.
+    /// Logged-out and abandoned sessions, keyed by when to verify that they have ended.
     ended: BTreeMap<u64, Session>,
 }
 
@@ -107,11 +105,11 @@ impl Client<'_> {
             52..82 => (Operation::Change, session.change(node, self.rng.bits())),
             82..90 => (Operation::Renewal, session.renew(node)),
             90..98 => (Operation::Touch, session.touch(node)),
-            // The user leaves without a logout, and another user comes.
+            // Abandon the session, and log in a new user.
             98 => self.log_in(node, place),
             _ => {
                 let result = session.log_out(node);
-                // Early enough that the expiry seldom hides a lost logout.
+                // Check early, so that expiry rarely masks a lost logout.
                 let check_us = now_us() + self.rng.below(TTL_SECONDS * SECOND_US / 2);
                 self.leave(place, result.is_ok().then_some(check_us));
                 (Operation::Logout, result)
@@ -134,7 +132,8 @@ impl Client<'_> {
         (Operation::Login, result)
     }
 
-    /// Empties a place. Its session must have ended at `check_us`, or else after its lifetime.
+    /// Frees a slot, and schedules a check that its session has ended by `check_us` (by default,
+    /// its expiry).
     fn leave(&mut self, place: usize, check_us: Option<u64>) {
         if let Some(session) = self.places[place].take() {
             self.journal.counts().stored_bytes -= session.bytes as u64;

@@ -1,15 +1,14 @@
-//! Rotates the logs of the nodes. A node writes a line for each start, which would fill the disk.
+//! Rotates node logs, which would otherwise fill the disk with one line per login.
 
 use std::fs::OpenOptions;
 use std::io::{Read as _, Result, Write as _};
 use std::path::Path;
 
-/// A longer log is emptied.
 pub(super) const LOG_MAX_BYTES: u64 = 4 << 20;
 
-/// Empties a log that is longer than `max_bytes`. Its lines that are not about a request are added
-/// to the file with the extension `earlier`. The node must have opened the log for appending; a line
-/// that it writes between the last read and the truncation is lost.
+/// Truncates a log that exceeds `max_bytes`, moving its non-request lines to a `.earlier` file. The
+/// node must have opened the log in append mode. Lines written between the read and the truncation
+/// are lost.
 pub(super) fn rotate(file: &Path, max_bytes: u64) -> Result<()> {
     let mut log = OpenOptions::new().read(true).write(true).open(file)?;
     if log.metadata()?.len() <= max_bytes {

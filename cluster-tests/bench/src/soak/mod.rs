@@ -5,8 +5,8 @@
 //! `scripts/soak` builds and starts it. Its `main` is in `examples/soak.rs`.
 //!
 //! - `load` chooses requests, and `session` sends and checks them. `faults` rotates keys and kills
-//!   nodes. `witnesses` checks sessions that outlive the run.
-//! - `samples` measures the nodes. `bounds` limits each measurement, `trend` detects growth, and
+//!   nodes. `canaries` checks sessions that outlive the run.
+//! - `samples` measures the nodes, `limits` bounds each metric, `trend` detects growth, and
 //!   `report` contains the results.
 
 mod bounds;
@@ -37,19 +37,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use test_support::DEADLINE;
 
-/// The number of nodes.
 pub const NODES: u64 = 3;
-/// How long an ended session is kept: the shortest time that a policy allows.
+/// The shortest retention that the policy allows.
 const TOMBSTONE_SECONDS: u64 = 60;
-/// The time limit for the nodes to reach the same index. The leader still ends and deletes sessions
-/// for two minutes after the load.
+/// How long to wait for all nodes to reach the same index. The leader keeps expiring and deleting
+/// sessions for two minutes after the load stops.
 const EQUAL_WITHIN: Duration = Duration::from_secs(300);
 
-/// Runs the soak on a formed cluster of [`NODES`] nodes with the `redis` listener. Prints its
-/// progress on standard error.
+/// Runs the soak test on a cluster of [`NODES`] nodes with the `redis` listener enabled. Prints
+/// progress to standard error.
 ///
 /// # Panics
-/// When the cluster does not work at the beginning.
+/// If the cluster is unhealthy at the start.
 #[must_use]
 pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
     let changes = policy_changes();
@@ -98,11 +97,11 @@ pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
     report
 }
 
-/// The settings with which the state stops growing within the warm-up.
+/// Returns policy overrides that make the state size level off during the warm-up.
 fn policy_changes() -> Value {
     json!({
         "tombstone_retention_seconds": TOMBSTONE_SECONDS,
-        // These two decide how long an old signing key stays.
+        // These two determine how long a retired signing key is retained.
         "jwt_ttl_seconds": 60,
         "refresh_by_expired_jwt": {"within_seconds": 60},
         "idempotency_retention_seconds": 600,
@@ -110,7 +109,7 @@ fn policy_changes() -> Value {
     })
 }
 
-/// Returns the whole policy after the changes.
+/// Applies the changes and returns the resulting policy.
 fn change_policy(cluster: &TestCluster, changes: &Value) -> Value {
     let client = cluster.client("policy");
     let changed = retry(DEADLINE, |_| {
@@ -166,7 +165,7 @@ fn save(journal: &Journal, report: &mut SoakReport) {
     }
 }
 
-/// Asks the nodes until all have reported a digest for the same index (G9). Returns that index.
+/// Checks that all nodes report the same digest at a common index (G9), and returns that index.
 fn compare_digests(cluster: &TestCluster) -> Result<u64, String> {
     let mut seen = BTreeMap::<u64, BTreeMap<u64, String>>::new();
     let (index, digests) = retry(EQUAL_WITHIN, |_| {
@@ -193,7 +192,6 @@ fn compare_digests(cluster: &TestCluster) -> Result<u64, String> {
     }
 }
 
-/// Returns the response if it has this status, or otherwise describes what happened instead.
 fn expect_status(status: u16, answer: Result<HttpAnswer, NoAnswer>) -> Result<HttpAnswer, String> {
     match answer {
         Ok(answer) if answer.status == status => Ok(answer),

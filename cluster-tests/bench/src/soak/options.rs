@@ -1,4 +1,4 @@
-//! The options of the soak, and the times that follow from them.
+//! Command-line options for the soak test.
 
 use clap::{Parser, value_parser};
 use serde::Serialize;
@@ -6,13 +6,10 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Microseconds in a second.
 pub(super) const SECOND_US: u64 = 1_000_000;
 /// From six seconds to a week.
 const MINUTES: RangeInclusive<f64> = 0.1..=10_080.0;
-/// The most samples of a run.
 const SAMPLES_MAX: u64 = 1_440;
-/// The time limit for all that happens before and after the load.
 const BESIDE_THE_LOAD: Duration = Duration::from_secs(1_800);
 
 /// Runs three nodes under a steady load, and says whether anything grows. Start it with
@@ -30,7 +27,7 @@ pub struct SoakOptions {
     #[arg(long, value_parser = value_parser!(u64).range(10..=300_000))]
     pub rate: Option<u64>,
     /// The time between two rotations of the signing key
-    // A key stays for about 130 s after its rotation, and a cluster has at most 64 keys.
+    // A retired key is retained for about 130 s, and a cluster has at most 64 keys.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = value_parser!(u64).range(3..=1_000_000))]
     pub rotate_every: u64,
     /// The time between two kills of a node
@@ -63,22 +60,20 @@ impl SoakOptions {
         Duration::from_secs(self.seconds()) + BESIDE_THE_LOAD
     }
 
-    /// How long the load runs.
     pub(super) fn seconds(&self) -> u64 {
         (self.minutes * 60.0).round() as u64
     }
 
-    /// The planned requests a second, with the additional starts.
+    /// Returns the target requests per second, including extra logins.
     pub(super) fn all_requests(&self) -> u64 {
         self.requests + self.rate.unwrap_or(0)
     }
 
-    /// The time between two samples.
     pub(super) fn sample_every_seconds(&self) -> u64 {
         self.seconds().div_ceil(SAMPLES_MAX)
     }
 
-    /// The seconds of the run at which something happens that is due every `period` seconds.
+    /// Returns the times, in seconds, of an event that repeats every `period` seconds.
     pub(super) fn every(&self, period: u64) -> impl Iterator<Item = u64> + use<> {
         (1..self.seconds().div_ceil(period)).map(move |nth| nth * period)
     }

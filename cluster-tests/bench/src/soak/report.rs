@@ -1,4 +1,4 @@
-//! The results of a soak, as text and as JSON.
+//! Formats soak test results as text and JSON.
 
 use super::journal::Counts;
 use super::samples::{Figure, Sample, Usage};
@@ -12,31 +12,27 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-/// The cluster must acknowledge this share of the planned requests. Otherwise the run shows
-/// nothing about the planned load.
+/// The minimum share of the target request rate for a run to be meaningful.
 const ACHIEVED_PERCENT_MIN: u64 = 90;
 const DAY_SECONDS: u64 = 86_400;
 
-/// The results so far.
 #[derive(Debug, Clone, Serialize)]
 pub struct SoakReport {
-    /// The options of the run.
     pub options: SoakOptions,
-    /// The settings of the policy that the soak has changed.
+    /// The policy overrides for this run.
     pub policy: Value,
-    /// The node that is never killed. A restart would hide a leak.
+    /// The node that is never killed, because a restart would hide leaks.
     pub spared_node: u64,
-    /// What has happened.
     pub counts: Counts,
-    /// The number of sampled sessions that were checked at the end; `None` before the end.
+    /// The number of canary sessions checked. `None` until the run finishes.
     pub witnesses: Option<usize>,
     /// The log index at which the nodes' digests were equal.
     pub equal_at_index: Option<u64>,
-    /// All samples, those of the warm-up too.
+    /// All samples, including the warm-up.
     pub samples: Vec<Sample>,
 }
 
-/// How one figure of one node has developed after the warm-up.
+/// A metric's trend on one node after the warm-up.
 #[derive(Debug, Serialize)]
 struct NodeTrend {
     figure: Figure,
@@ -45,7 +41,7 @@ struct NodeTrend {
     trend: Trend,
 }
 
-/// What a node has written to its disk.
+/// A node's disk write volume.
 #[derive(Debug, Serialize)]
 struct NodeWrites {
     node: u64,
@@ -54,7 +50,7 @@ struct NodeWrites {
 }
 
 impl SoakReport {
-    /// Whether the run has ended, nothing grows, and all checks hold.
+    /// Whether the run finished with no resource growth or failed checks.
     #[must_use]
     pub fn has_passed(&self) -> bool {
         self.witnesses.is_some() && self.reasons_to_fail().is_empty()
@@ -110,7 +106,7 @@ impl SoakReport {
         all.filter_map(|(figure, node)| of(figure, node)).collect()
     }
 
-    /// For each bound, the sample with the highest ratio to it.
+    /// Returns each metric's highest usage relative to its limit.
     fn worst_usages(&self) -> Vec<Usage> {
         let worst = |figure| {
             let all = self.samples.iter().flat_map(Sample::usages);
@@ -123,7 +119,7 @@ impl SoakReport {
     fn disk_writes(&self) -> Vec<NodeWrites> {
         let last = self.samples.last();
         let of = |node| {
-            // Each process counts from zero. The map keeps its last sample.
+            // The counter resets on restart, so sum the last sample of each process.
             let samples = self.samples.iter().filter_map(|it| it.nodes.get(&node));
             let mut by_pid = BTreeMap::new();
             by_pid.extend(samples.filter_map(|it| Some((it.pid, it.written_bytes?))));
@@ -137,11 +133,11 @@ impl SoakReport {
         (1..=NODES).filter_map(of).collect()
     }
 
-    /// Replaces the file in one step, so that it is complete whenever the run is interrupted.
+    /// Replaces the file atomically, so that an interrupted run leaves valid JSON.
     pub(super) fn write_json(&self, file: &Path) -> std::io::Result<()> {
         let mut all = json!(self);
         all["rate"] = json!(self.options.rate.unwrap_or(0));
-        // A released member. The soak does not look for the highest rate.
+        // Retained for compatibility. The soak test doesn't measure peak throughput.
         all["full_rate"] = Value::Null;
         all["achieved_rate"] = json!(self.per_second(|it| it.starts));
         all["achieved_requests"] = json!(self.per_second(|it| it.requests));
@@ -150,7 +146,7 @@ impl SoakReport {
         all["disk_writes"] = json!(self.disk_writes());
         all["passed"] = json!(self.has_passed());
         let text = format!("{all}\n");
-        // A link or a device must stay what it is.
+        // Don't replace a symlink or device.
         if file.symlink_metadata().is_ok_and(|it| !it.is_file()) {
             return std::fs::write(file, text);
         }
@@ -159,7 +155,7 @@ impl SoakReport {
         std::fs::rename(new, file)
     }
 
-    /// One line about the newest sample, with the rate since the sample at `since`.
+    /// Summarizes the latest sample, with the request rate measured from `since`.
     pub(super) fn progress_line(&self, since: Option<&Sample>) -> String {
         let Some(last) = self.samples.last() else {
             return String::new();
@@ -187,7 +183,6 @@ impl SoakReport {
         )
     }
 
-    /// What the run is going to do.
     pub(super) fn plan(&self) -> String {
         let SoakOptions {
             minutes,
@@ -354,7 +349,8 @@ mod tests {
     use crate::soak::samples::NodeSample;
     use clap::Parser as _;
 
-    /// Two finished hours at 1,000 planned requests a second, with one figure of node 2.
+    /// Builds a two-hour report with a target of 1,000 requests per second, in which `value`
+    /// generates one metric on node 2.
     fn report(figure: Figure, rate: u64, value: fn(u64) -> u64) -> SoakReport {
         let sample = |second| {
             let figures = [

@@ -14,23 +14,23 @@ const MEGABYTE: f64 = 1e6;
 /// One for the feed, and one for the acknowledgements.
 const SOCKETS_OF_A_VERIFIER: f64 = 2.0;
 
-/// Something that must not grow.
+/// A resource that is monitored for growth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Figure {
-    /// Resident memory, megabytes.
+    /// Resident memory.
     MemoryMb,
-    /// Open files, with sockets, but without those of verifiers: they gather at the node that is never killed.
+    /// Open file descriptors, excluding verifier sockets, which accumulate on the node that is
+    /// never killed.
     OpenFiles,
-    /// Threads.
     Threads,
     /// Files in the data directory.
     DataFiles,
-    /// The disk space of the data directory, megabytes.
+    /// Disk usage of the data directory.
     DiskMb,
-    /// The disk space of the tables, megabytes.
+    /// Disk usage of the tables.
     TablesMb,
-    /// The size of the rows, megabytes.
+    /// Total row size.
     RowsMb,
     /// Stored sessions, active and ended.
     Sessions,
@@ -61,14 +61,14 @@ impl Figure {
         }
     }
 
-    /// `None` if only its bound judges the figure: the disk rises for a long time, and then falls.
+    /// Returns `None` for disk metrics, which rise and fall too slowly for trend detection.
     pub(super) fn tolerance(self) -> Option<Tolerance> {
         let (amount, percent) = match self {
-            // A large process must not hide a leak.
+            // A relative tolerance would hide leaks in a large process.
             Self::MemoryMb => (24.0, 0.0),
             Self::OpenFiles => (8.0, 10.0),
             Self::Threads | Self::DataFiles => (3.0, 10.0),
-            // The witnesses stay until the end.
+            // Canary sessions accumulate throughout the run.
             Self::Sessions => (2_000.0, 10.0),
             Self::RowsMb => (4.0, 10.0),
             Self::DiskMb | Self::TablesMb => return None,
@@ -77,33 +77,31 @@ impl Figure {
     }
 }
 
-/// The figures at one moment.
+/// A snapshot of all metrics.
 #[derive(Debug, Clone, Serialize)]
 pub struct Sample {
-    /// The second of the run.
+    /// Seconds since the run started.
     pub second: u64,
     /// The acknowledged requests so far.
     pub requests: u64,
-    /// The logins, changes, renewals and logouts among them.
+    /// Acknowledged logins, updates, renewals, and logouts.
     pub writes: u64,
-    /// The logins alone.
+    /// Acknowledged logins.
     pub starts: u64,
-    /// The data of the sessions that the load uses, megabytes.
+    /// Total data size of the sessions in use.
     pub stored_mb: f64,
     /// The nodes that were ready.
     pub nodes: BTreeMap<u64, NodeSample>,
 }
 
-/// The figures of one node at one moment.
 #[derive(Debug, Clone, Serialize)]
 pub struct NodeSample {
-    /// The process id; it changes with a restart.
     pub pid: u32,
-    /// The processor time of the process so far.
+    /// Cumulative CPU time.
     pub cpu_us: Option<u64>,
-    /// What the process has written to the disk so far.
+    /// Cumulative bytes written to disk.
     pub written_bytes: Option<u64>,
-    /// A figure is missing if the node ended meanwhile, or did not respond.
+    /// Metrics may be missing if the node exited or didn't respond.
     #[serde(flatten)]
     pub figures: BTreeMap<Figure, f64>,
 }

@@ -1,4 +1,4 @@
-//! One session in the load: its requests and the expected responses.
+//! A simulated user session that sends requests and validates the responses.
 
 use super::connection::{Connections, RequestError};
 use super::options::SECOND_US;
@@ -9,18 +9,18 @@ use cluster_tests::rng::Rng;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
 
-/// The lifetime after a login or a renewal: the shortest that a policy allows.
+/// The shortest TTL that the policy allows.
 pub(super) const TTL_SECONDS: u64 = 60;
 /// A node records a touch after a tenth of this time.
 const IDLE_TIMEOUT_SECONDS: u64 = 300;
-/// Longer than a request may take.
+/// A safety margin that exceeds the maximum request duration.
 const MARGIN_SECONDS: u64 = 15;
 
 /// A session whose login was acknowledged. Only one client uses it, with one request at a time.
 pub(super) struct Session {
-    /// The session token, or the key in the Redis protocol.
+    /// The session token or Redis key.
     token: String,
-    /// The route of its data; `None` if it uses the Redis protocol.
+    /// The HTTP path for the session's data, or `None` for a Redis session.
     data_route: Option<String>,
     user: u64,
     pub(super) bytes: usize,
@@ -34,7 +34,7 @@ pub(super) struct Session {
     attempted_us: u64,
 }
 
-/// Starts a session without data, by HTTP.
+/// Starts an empty session over HTTP.
 pub(super) fn start(node: &mut Connections<'_>, user: u64) -> Result<Credentials, RequestError> {
     let body = json!({
         "user_id": format!("soak-{user:x}"),
@@ -75,12 +75,12 @@ impl Session {
         Ok(session)
     }
 
-    /// Whether the session outlives a request that is sent now.
+    /// Whether the session will remain valid long enough for another request.
     pub(super) fn is_usable(&self) -> bool {
         now_us() < self.renewed_us + (TTL_SECONDS - MARGIN_SECONDS) * SECOND_US
     }
 
-    /// When the session must have expired. A node may keep it a tenth longer than asked.
+    /// Returns the latest possible expiry time. A node may extend the TTL by 10%.
     pub(super) fn expired_us(&self) -> u64 {
         self.attempted_us + (TTL_SECONDS * 11 / 10 + MARGIN_SECONDS) * SECOND_US
     }
@@ -182,7 +182,7 @@ impl Session {
             .map(drop)
     }
 
-    /// What Express stores for a user, filled up with digits that follow from the version.
+    /// Generates an Express session, padded with pseudorandom digits seeded by `version`.
     fn data(&self, version: u64) -> String {
         const COOKIE: &str = r#"{"originalMaxAge":null,"httpOnly":true,"path":"/"}"#;
         let (user, mut rng) = (self.user, Rng::from_seed(version));
@@ -196,7 +196,7 @@ impl Session {
     }
 }
 
-/// Sends a command that counts the keys that it has found.
+/// Sends a command, and checks that it matched exactly one key.
 fn find(node: &mut Connections<'_>, words: &[&str]) -> Result<(), RequestError> {
     require(
         node.redis(words)? == RedisAnswer::Number(1),

@@ -8,38 +8,32 @@ use crate::spread::RoundSpread;
 use serde::Serialize;
 
 const WINDOWS: usize = 10;
-/// With fewer samples there is no trend.
 const SAMPLES_MIN: usize = 3 * WINDOWS;
-/// A figure grows only if the later window is higher in at least this share of all pairs. In a slow
-/// saw-tooth, it is higher in about half of them.
+/// The fraction of window pairs that must increase to indicate growth. In a slow sawtooth, about
+/// half do.
 const RISING_PAIRS_MIN: f64 = 0.75;
 const HOUR_SECONDS: f64 = 3_600.0;
 
-/// From the first sample to the last, a flat figure rises by at most the larger of these.
+/// The allowed increase over the whole run. The larger of the two limits applies.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Tolerance {
-    /// In the figure's unit.
+    /// Absolute increase, in the metric's unit.
     pub(super) amount: f64,
-    /// Of the figure's median.
+    /// Increase relative to the median.
     pub(super) percent: f64,
 }
 
-/// How a figure has developed.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(super) struct Trend {
-    /// The median of the samples.
     pub(super) median: f64,
-    /// The largest sample.
     pub(super) max: f64,
-    /// The slope, in the figure's unit per hour.
+    /// The slope, in the metric's unit per hour.
     pub(super) per_hour: f64,
-    /// The verdict.
     pub(super) is_growing: bool,
 }
 
 impl Trend {
-    /// The trend of samples, each a second and a value, in the order of time. `None` if there are
-    /// too few samples.
+    /// Fits a trend to chronological `(second, value)` pairs. Returns `None` if there are too few.
     pub(super) fn fit(samples: &[(f64, f64)], tolerance: Tolerance) -> Option<Self> {
         if samples.len() < SAMPLES_MIN {
             return None;
@@ -85,7 +79,7 @@ mod tests {
         percent: 10.0,
     };
 
-    /// The trend of 50 minutes with a sample every five seconds.
+    /// Fits a trend to 50 minutes of samples taken every five seconds.
     fn trend(value: impl Fn(f64) -> f64) -> Trend {
         let seconds = (0..600).map(|nth| f64::from(nth) * 5.0);
         let samples: Vec<_> = seconds.map(|second| (second, value(second))).collect();

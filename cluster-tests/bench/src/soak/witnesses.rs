@@ -1,5 +1,5 @@
-//! Sessions that outlive the run, and the verifiers that check them. Every other session is
-//! revoked. At the end, each node must reject the revoked sessions and accept the rest.
+//! Canary sessions that outlive the run, half of which are revoked. At the end, each node must
+//! reject the revoked sessions and accept the rest.
 
 use super::journal::{Journal, retry};
 use super::{NODES, SoakOptions, expect_status};
@@ -14,9 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// The most witnesses of each kind.
 const PAIRS_MAX: u64 = 1_000;
-/// The time limit for one write or read, with its repetitions, and for a verifier to become fresh.
+/// Applies to each request, including retries, and to waiting for fresh verifiers.
 const DONE_WITHIN: Duration = Duration::from_secs(30);
 
 /// A session whose start was acknowledged.
@@ -27,7 +26,7 @@ pub(super) struct Witness {
     is_revoked: bool,
 }
 
-/// Starts the verifiers. They count their lost streams, and how often they become stale.
+/// Starts verifiers that record disconnections and staleness.
 pub(super) fn start_verifiers(
     cluster: &TestCluster,
     journal: &Arc<Journal>,
@@ -55,8 +54,8 @@ pub(super) fn start_verifiers(
     (0..count).map(start).collect()
 }
 
-/// Starts pairs of sessions during the run, and revokes one of each pair. After `max_staleness`, no
-/// verifier may accept that one (G3), and none may refuse the other one (G6).
+/// Periodically starts two sessions and revokes one. After `max_staleness`, no verifier may accept
+/// the revoked session (G3) or reject the active one (G6).
 pub(super) fn collect(
     cluster: &TestCluster,
     journal: &Journal,
@@ -73,7 +72,7 @@ pub(super) fn collect(
         .max(max_staleness.as_secs() + 1);
     for second in options.every(period) {
         journal.wait_until(second);
-        // Turns that a slow cluster has delayed must not prolong the run.
+        // Skip overdue rounds so that a slow cluster doesn't prolong the run.
         if journal.second() > second + period && !witnesses.is_empty() {
             continue;
         }
@@ -144,7 +143,7 @@ fn ask_verifiers(journal: &Journal, verifiers: &[Verifier], witness: &Witness) {
     }
 }
 
-/// Checks that each node accepts the kept witnesses (G1) and refuses the revoked ones (G5).
+/// Checks that each node accepts the active canaries (G1) and rejects the revoked ones (G5).
 pub(super) fn check_on_nodes(cluster: &TestCluster, journal: &Journal, witnesses: &[Witness]) {
     let client = cluster.client("witnesses");
     for node in 1..=NODES {
@@ -175,7 +174,7 @@ pub(super) fn check_on_nodes(cluster: &TestCluster, journal: &Journal, witnesses
     }
 }
 
-/// Checks that each verifier is fresh, or becomes fresh.
+/// Checks that every verifier eventually becomes fresh.
 pub(super) fn check_fresh(journal: &Journal, verifiers: &[Verifier]) {
     let all_fresh = retry(DONE_WITHIN, |_| {
         match verifiers.iter().filter(|it| !it.status().fresh).count() {

@@ -1,11 +1,11 @@
-//! A minimal browser that stores cookies, which is all that an application's sessions need.
+//! A minimal HTTP client with a cookie jar.
 
 use cluster_tests::http::{answer_of, http_client};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use test_support::DEADLINE;
 
-/// The cookies of a user. A clone is another window that has opened the same pages so far.
+/// Cloning creates an independent browser with a copy of the cookies.
 #[derive(Clone)]
 pub(super) struct CookieBrowser {
     application: SocketAddr,
@@ -20,7 +20,6 @@ impl CookieBrowser {
         }
     }
 
-    /// Finds the application at another address from now on.
     pub(super) fn move_to(&mut self, application: SocketAddr) {
         self.application = application;
     }

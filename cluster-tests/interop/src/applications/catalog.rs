@@ -3,7 +3,7 @@
 use super::programs::Runtime;
 use super::{Application, Route};
 
-/// Each application with a single address, and then with the setup that survives a node failure.
+/// Lists each application with a single node, and then with its failover setups.
 pub(super) const ALL: &[Application] = &[
     EXPRESS,
     EXPRESS.by(super::IOREDIS),
@@ -139,7 +139,7 @@ const PHP_THAT_KEEPS_ITS_ID: Application = Application {
 const PHP_WITH_LOCKING: Application = Application {
     name: "PHP with locking",
     runtime: php("", "redis.session.locking_enabled = 1"),
-    // The second page would wait for the lock of the first one.
+    // A concurrent request would block on the session lock.
     reads_between: false,
     ..PHP
 };
@@ -177,7 +177,7 @@ const GORILLA: Application = Application {
 };
 
 impl Application {
-    /// The same program with an older redis-py, which has other defaults for retries.
+    /// Uses an older redis-py version, which has different retry defaults.
     const fn with_redis_py(self, name: &'static str, packages: &'static str) -> Self {
         Self {
             name,

@@ -7,17 +7,16 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-/// The package for Node.
 const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/node");
 
-/// Writes `app.js`, which has the store of `docs/use/redis-clients.md`, and `shop.js` of
-/// `docs/use/node.md`, with their packages. Fetches nothing.
+/// Writes `app.js` (from `docs/use/redis-clients.md`) and `shop.js` (from `docs/use/node.md`), and
+/// links their preinstalled packages.
 ///
 /// # Errors
-/// Skipped if the packages are not installed; failed if the package for Node cannot be built.
+/// Returns `Skipped` if packages are missing, or `Failed` if the Node.js SDK doesn't build.
 ///
 /// # Panics
-/// When the folder cannot be written.
+/// If `dir` is not writable.
 pub fn install_express(folder: &Path) -> Result<(), ExampleResult> {
     let application = installed("Express", |route| route == super::IOREDIS)?;
     let Route::Sentinels(blocks) = application.route else {

@@ -1,4 +1,4 @@
-//! Tests how a user, an administrator, and a late save affect an application's sessions.
+//! Tests an application's logins, logouts, revocations, and late saves.
 
 use super::Application;
 use super::browser::CookieBrowser;
@@ -14,29 +14,29 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::thread;
 
-/// How long a late request works between reading and saving its session. On a busy machine, the
-/// revocation may take longer than the first of these times, so the next one follows.
+/// Delays between reading and saving a session. If the revocation doesn't finish in time on a busy
+/// machine, the test retries with the next delay.
 const LATE_MS: [u64; 3] = [1_000, 4_000, 16_000];
 
-/// A page that waits after one of its commands.
+/// A page that sleeps after a given Redis command.
 #[derive(Clone, Copy, Debug)]
 struct SlowPage {
-    /// Ends with the name of the parameter that says for how many milliseconds.
+    /// Ends with the query parameter that specifies the delay in milliseconds.
     path: &'static str,
     waits_after: &'static str,
 }
 
-/// Saves the session under its id.
+/// Saves the session under its existing ID.
 const SLOW: SlowPage = SlowPage {
     path: "/slow?ms",
     waits_after: "GET",
 };
-/// Lets the framework give the session a new id.
+/// Regenerates the session ID through the framework.
 const NEW_ID: SlowPage = SlowPage {
     path: "/new-id?ms",
     waits_after: "GET",
 };
-/// These two give the session a new id as the page advises.
+/// These two change the session ID with `RENAME`, as the manual recommends.
 const BEFORE_RENAME: SlowPage = SlowPage {
     path: "/rename?after=0&before",
     waits_after: "GET",
@@ -46,14 +46,12 @@ const AFTER_RENAME: SlowPage = SlowPage {
     waits_after: "RENAME",
 };
 
-/// What ends a session.
 #[derive(Clone, Copy, Debug)]
 enum Ending {
     Revocation,
     Logout,
 }
 
-/// An application that runs, and one of its users.
 pub(super) struct Journey<'a> {
     pub(super) cluster: &'a TestCluster,
     pub(super) application: &'a Application,
@@ -62,7 +60,7 @@ pub(super) struct Journey<'a> {
 }
 
 impl Journey<'_> {
-    /// Checks each promise of `docs/use/redis.md` about the end of a session.
+    /// Checks the logout and revocation guarantees in `docs/use/redis.md`.
     pub(super) fn run(&self) -> Result<(), String> {
         let mut browser = CookieBrowser::new(self.listen);
         wait_until("the application answers", || browser.open("/"));
@@ -78,7 +76,7 @@ impl Journey<'_> {
         self.is_nobody(&mut browser, "after the revocation")?;
         self.log_in(&mut browser)?;
         self.revoke()?;
-        // This window goes to the login at once, still with the cookie of the first session.
+        // Log in immediately, while still holding the revoked session's cookie.
         self.log_in(&mut returning)?;
 
         self.end_during_request(&mut returning, Ending::Revocation, false)?;
@@ -118,7 +116,7 @@ impl Journey<'_> {
         expect(&browser.open("/")?, "user=", when)
     }
 
-    /// Ends the session while a request is under way that saves it afterwards.
+    /// Ends the session between a request's read and its save.
     fn end_during_request(
         &self,
         browser: &mut CookieBrowser,
@@ -140,7 +138,7 @@ impl Journey<'_> {
             self.is_nobody(browser, &format!("after a {ending:?} and a late save"))?;
             self.is_nobody(&mut late, "with the cookies of the late response")?;
             if is_in_time {
-                // Express always saves, and has a new key for each session.
+                // Express always saves and never reuses keys, so the dropped save must be recorded.
                 if self.application.file == "express.mjs" {
                     self.shows_dropped_save(&listed)?;
                 }
@@ -151,7 +149,7 @@ impl Journey<'_> {
         Err(format!("no {ending:?} in {LATE_MS:?} ms"))
     }
 
-    /// Deletes a session without a user while a request is under way that saves it afterwards.
+    /// Deletes an anonymous session between a request's read and its save.
     fn visitor_stays_deleted(&self) -> Result<(), String> {
         for late_ms in LATE_MS {
             let mut visitor = CookieBrowser::new(self.listen);
@@ -165,7 +163,8 @@ impl Journey<'_> {
         Err(format!("no deletion in {LATE_MS:?} ms"))
     }
 
-    /// Checks the limit and the remedy for a request that gives the session a new id.
+    /// Checks that a framework's own ID regeneration escapes a concurrent revocation (a known
+    /// limitation), but `RENAME` doesn't.
     fn get_new_ids(&self, browser: &mut CookieBrowser) -> Result<(), String> {
         let logged_in = format!("user={}", self.user);
         *browser = self.revoke_during(browser, NEW_ID)?;
@@ -192,7 +191,7 @@ impl Journey<'_> {
         Ok(())
     }
 
-    /// Revokes the user while a page waits. Returns the window of that page.
+    /// Revokes the user's session during a slow request, and returns the browser that sent it.
     fn revoke_during(
         &self,
         browser: &CookieBrowser,
@@ -214,8 +213,8 @@ impl Journey<'_> {
         Err(format!("no revocation in {LATE_MS:?} ms"))
     }
 
-    /// Runs `meanwhile` while another window waits for a slow page. Returns that window, and whether
-    /// `meanwhile` was done before the page went on.
+    /// Runs `action` while a cloned browser loads a slow page. Returns that browser, and whether
+    /// `action` finished before the page resumed.
     fn during_page(
         &self,
         browser: &CookieBrowser,
@@ -228,8 +227,7 @@ impl Journey<'_> {
         let (mut late, before, began_us) = (browser.clone(), sent(), clock::now_us());
         thread::scope(|scope| {
             let saved = scope.spawn(|| {
-                // The session is revoked during the request, so Django returns 400 and a RENAME
-                // fails.
+                // Ignore errors: after the revocation, Django returns 400 and `RENAME` fails.
                 let _ = late.open(&format!("{}={late_ms}", page.path));
                 late
             });
@@ -243,7 +241,7 @@ impl Journey<'_> {
         })
     }
 
-    /// Checks that `curfew session why` shows the dropped save of the session in this list.
+    /// Checks that `curfew session why` reports a dropped save for the session in `listing`.
     fn shows_dropped_save(&self, listed: &str) -> Result<(), String> {
         let id = listed.split_whitespace().find(|it| it.starts_with("ses_"));
         let id = id.ok_or_else(|| format!("no session in {listed}"))?;
@@ -254,7 +252,7 @@ impl Journey<'_> {
         Ok(())
     }
 
-    /// Checks that the browser gets a JWT of its user, which other services can verify.
+    /// Checks that `/jwt` returns a JWT for the logged-in user.
     fn has_jwt(&self, browser: &mut CookieBrowser) -> Result<(), String> {
         let jwt = browser.open("/jwt")?;
         let claims = jwt.split('.').nth(1).unwrap_or_default();
@@ -304,12 +302,11 @@ pub(super) fn curfew(
     printed_by(&mut command).map_err(|result| format!("curfew session {arguments:?}: {result:?}"))
 }
 
-/// How many values a node has read for applications.
 pub(super) fn reads(cluster: &TestCluster, node: u64) -> u64 {
     commands(cluster, node, "GET")
 }
 
-/// How often a node has answered a Redis command.
+/// Returns how many times a node has served a Redis command.
 fn commands(cluster: &TestCluster, node: u64, name: &str) -> u64 {
     let metrics = cluster
         .client("interop")
@@ -322,13 +319,12 @@ fn commands(cluster: &TestCluster, node: u64, name: &str) -> u64 {
         .sum()
 }
 
-/// The number of visits on a page.
 pub(super) fn count(page: &str) -> u64 {
     let number = page.split(['=', ' ']).nth(1);
     number.and_then(|it| it.parse().ok()).unwrap_or_default()
 }
 
-/// Checks that a string contains these words, either at its end or followed by a space.
+/// Checks that `expected` appears at the end of `text` or before a space.
 fn expect(text: &str, words: &str, when: &str) -> Result<(), String> {
     let is_there = text.trim_end().ends_with(words) || text.contains(&format!("{words} "));
     is_there

@@ -39,7 +39,6 @@ const SYMFONY: Route = Route::Sentinels(&[("Symfony", "yaml")]);
 const LARAVEL: Route = Route::Sentinels(&[("Laravel", "php")]);
 const RUBY: Route = Route::Sentinels(&[("Rails and Rack", "ruby")]);
 
-/// A cluster of three for the applications.
 #[must_use]
 pub fn cluster_plan(scenario: &str) -> ClusterPlan {
     ClusterPlan::new(scenario, 3)
@@ -48,8 +47,8 @@ pub fn cluster_plan(scenario: &str) -> ClusterPlan {
         .sentinels()
 }
 
-/// Runs the journey of Express or Django with one address. Installs nothing: without its packages the
-/// application is skipped.
+/// Runs the Express or Django lifecycle test against one node. Skips it if its packages aren't
+/// installed.
 ///
 /// # Panics
 /// When there is no such application.
@@ -62,8 +61,8 @@ pub fn run(name: &str, cluster: &TestCluster) -> ExampleResult {
         .unwrap_or(ExampleResult::Works)
 }
 
-/// Lets the node of these applications fail in each way, and passes each result to `tell`. It does not
-/// judge how long a page takes. Installs nothing.
+/// Runs the failover test without latency limits. Skips applications whose packages aren't
+/// installed.
 ///
 /// # Panics
 /// When there is no such application.
@@ -83,7 +82,7 @@ pub fn run_failover(
     failover::run(cluster, folder.path(), &applications, Demands::STORY, tell);
 }
 
-/// Runs each wanted journey, and then the failover of all wanted applications together.
+/// Runs each selected lifecycle test, followed by a combined failover test.
 pub(crate) fn run_all(
     cluster: &TestCluster,
     folder: &Path,
@@ -132,36 +131,33 @@ fn installed(
 /// How an application reaches the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Route {
-    /// It has the address of one node.
     OneNode,
-    /// It has the address of HAProxy, which runs `configs/haproxy-redis.cfg`.
+    /// Through HAProxy, using `configs/haproxy-redis.cfg`.
     HaProxy,
-    /// It has the addresses of all nodes, and takes them for a Redis Cluster.
+    /// As a Redis Cluster client, with every node as a seed.
     Seeds,
-    /// It has these blocks of the page, each named by its heading and its language.
+    /// Through Sentinel, using the manual's code blocks with these headings and languages.
     Sentinels(&'static [(&'static str, &'static str)]),
 }
 
-/// A program in `cluster-tests/applications`, and how it is used.
+/// A test application in `cluster-tests/applications`.
 #[derive(Clone, Copy)]
 struct Application {
     name: &'static str,
     file: &'static str,
     runtime: Runtime,
-    /// The folder of its packages, in `target/applications`.
+    /// The package directory under `target/applications`.
     packages_folder: &'static str,
     /// A string in the source file, and its replacement for this application.
     replaces: Option<(&'static str, &'static str)>,
     route: Route,
-    /// Is added to the path of the login.
+    /// Appended to the login URL.
     login_option: &'static str,
-    /// Whether another page can be opened while a slow one runs.
     reads_between: bool,
-    /// Whether it has the page `/jwt`.
     gives_jwts: bool,
-    /// Whether a deleted session without a user stays deleted after a late save.
+    /// Whether a deleted anonymous session stays deleted after a late save.
     keeps_visitors_out: bool,
-    /// Whether the API key says that each login gets a new key.
+    /// Whether to register the application with `new_key_at_login`.
     new_key_at_login: bool,
 }
 
@@ -218,7 +214,7 @@ mod tests {
     use super::{PAGE, Route, catalog, programs, read};
     use crate::page::code;
 
-    /// The sections of the pages, and the applications that have their lines.
+    /// The page, heading, language, and source file of each excerpt in the manual.
     const SHOWN: &[(&str, &str, &str, &str)] = &[
         (PAGE, "Fastify", "js", "fastify.mjs"),
         (PAGE, "Go", "go", "scs.go"),

@@ -1,5 +1,5 @@
-//! Makes the commands that run the applications in `cluster-tests/applications`, and installs the
-//! packages that they need.
+//! Installs dependencies and builds the commands that run the applications in
+//! `cluster-tests/applications`.
 
 use super::server::{ApplicationStart, SENTINELS_VARIABLE};
 use super::{Application, PAGE, Route, read};
@@ -11,31 +11,29 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The folder with the source files of the applications.
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../applications");
-/// Debian packages PHP libraries in this folder.
+/// Where Debian installs PHP libraries.
 const PHP_LIBRARIES: &str = "/usr/share/php";
 /// The comments that mark the source lines to replace with a setup from the manual.
 const STORE_BEGIN: &str = "store: begin";
 const STORE_END: &str = "store: end";
-/// The port of the Sentinels on the page.
+/// The Sentinel port used in the manual.
 const SENTINEL_PORT: &str = "7407";
 
-/// What runs an application. Each has a list of packages or libraries, with white space between them.
+/// A language runtime and its whitespace-separated dependencies.
 #[derive(Clone, Copy)]
 pub(super) enum Runtime {
     Node(&'static str),
     Python(&'static str),
     Php {
         libraries: &'static str,
-        /// Further lines of php.ini.
+        /// Additional php.ini lines.
         settings: &'static str,
     },
     Ruby(&'static str),
     Go(&'static str),
 }
 
-/// The command that runs an application in its folder.
 pub(super) fn command(
     start: &ApplicationStart<'_>,
     listen: SocketAddr,
@@ -56,7 +54,7 @@ pub(super) fn command(
     Ok(command)
 }
 
-/// Returns an application's source code with the setup for its route.
+/// Returns an application's source code, configured for its connection mode.
 fn program(start: &ApplicationStart<'_>) -> String {
     let application = start.application;
     let mut text = read(&source(application.file));
@@ -74,7 +72,7 @@ fn program(start: &ApplicationStart<'_>) -> String {
     with_store(&text, &set_up)
 }
 
-/// The source text of an application with these lines in place of its store.
+/// Replaces the marked session store section with `setup`.
 pub(super) fn with_store(text: &str, set_up: &str) -> String {
     let (before, rest) = text.split_once(STORE_BEGIN).expect("the store is marked");
     let (_, after) = rest.split_once(STORE_END).expect("the store is marked");
@@ -87,12 +85,12 @@ pub(super) fn set_up(blocks: &[(&str, &str)]) -> String {
     blocks.iter().map(block).collect()
 }
 
-/// Replaces the host of each node, and the port after it, by the address of this run.
+/// Replaces the manual's Sentinel addresses with the test cluster's.
 fn with_sentinels(set_up: String, cluster: &TestCluster) -> String {
     if set_up.contains(SENTINELS_VARIABLE) {
         return set_up;
     }
-    // From the end, so that the search for a port never sees a port of this run.
+    // Work backward so that the search never matches an already substituted port.
     (1..=3).rev().fold(set_up, |text, node| {
         let (before, after) = text
             .split_once(&format!("node-{node}"))
@@ -123,7 +121,7 @@ fn node(start: &ApplicationStart<'_>, packages: &str) -> Result<Command, Example
     Ok(Command::new(node))
 }
 
-/// The Python of an environment with these packages.
+/// Returns a Python command for a virtual environment that contains `packages`.
 pub(super) fn python(folder: &str, packages: &str) -> Result<Command, ExampleResult> {
     let folder = packages_folder(folder, packages, |folder| {
         let mut environment = Command::new(installed("python3")?);
@@ -138,7 +136,7 @@ pub(super) fn python(folder: &str, packages: &str) -> Result<Command, ExampleRes
     Ok(Command::new(folder.join("venv/bin/python")))
 }
 
-/// PHP's own server, with the php.ini of the page.
+/// Returns a command for PHP's built-in server, using the manual's php.ini.
 fn php(
     start: &ApplicationStart<'_>,
     listen: SocketAddr,
@@ -167,7 +165,7 @@ fn php(
     Ok(command)
 }
 
-/// The lines of php.ini that the page shows for the route, with the addresses of this run.
+/// Returns the manual's php.ini settings, substituting the test addresses.
 fn session_settings(start: &ApplicationStart<'_>) -> String {
     if start.application.route != Route::Seeds {
         return code(PAGE, "With phpredis", "ini")
@@ -204,7 +202,7 @@ fn go(start: &ApplicationStart<'_>, packages: &str) -> Result<Command, ExampleRe
         command
             .args(arguments)
             .env("GOPATH", start.folder.join("go"))
-            // The next run finds the compiled standard library there.
+            // Cache the compiled standard library across runs.
             .env("GOCACHE", folder_of_packages("go-cache"))
             .current_dir(&start.folder);
         command
@@ -222,12 +220,12 @@ fn go(start: &ApplicationStart<'_>, packages: &str) -> Result<Command, ExampleRe
     Ok(Command::new(program))
 }
 
-/// A folder in the target directory that has packages. Its file `installed` lists them.
+/// Returns a package cache directory, whose `installed` file lists its contents.
 pub(super) fn folder_of_packages(name: &str) -> PathBuf {
     binary::target_dir().join("applications").join(name)
 }
 
-/// Whether the packages of an application for Node.js or Python are installed.
+/// Whether a Node.js or Python application's packages are installed.
 pub(super) fn has_packages(application: &Application) -> bool {
     let folder = folder_of_packages(application.packages_folder);
     match application.runtime {
@@ -241,7 +239,7 @@ fn has_exactly(folder: &Path, packages: &str) -> bool {
         .is_ok_and(|list| list.split_whitespace().eq(packages.split_whitespace()))
 }
 
-/// Installs packages unless an earlier run has, and returns their folder.
+/// Installs the packages unless they are cached, and returns their directory.
 fn packages_folder(
     name: &str,
     packages: &str,

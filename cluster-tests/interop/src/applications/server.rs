@@ -16,18 +16,15 @@ use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use test_support::free_address;
 
-/// The variable with the addresses of the Sentinels.
 pub(super) const SENTINELS_VARIABLE: &str = "REDIS_SENTINELS";
 
-/// The id of the next user. No two applications share a user.
+/// Gives each application a unique user ID.
 static NEXT_USER: AtomicU64 = AtomicU64::new(4701);
 
-/// What an application needs to start.
 #[derive(Clone)]
 pub(super) struct ApplicationStart<'a> {
     pub(super) cluster: &'a TestCluster,
     pub(super) application: &'a Application,
-    /// Where its own files may be.
     pub(super) folder: PathBuf,
     /// The address in `REDIS_URL`.
     pub(super) store: SocketAddr,
@@ -36,7 +33,7 @@ pub(super) struct ApplicationStart<'a> {
 }
 
 impl<'a> ApplicationStart<'a> {
-    /// Adds the application to the cluster, as the page does.
+    /// Registers the application with the cluster.
     pub(super) fn new(
         cluster: &'a TestCluster,
         folder: &Path,
@@ -62,7 +59,7 @@ impl<'a> ApplicationStart<'a> {
         format!("redis://:{}@{}", self.api_key, self.store)
     }
 
-    /// A failure, with the end of the application's log.
+    /// Builds a failure that includes the tail of the application's log.
     pub(super) fn failure(&self, why: &str) -> ExampleResult {
         let log = read(&self.folder.join("log"));
         let lines: Vec<_> = log.lines().collect();
@@ -71,14 +68,14 @@ impl<'a> ApplicationStart<'a> {
     }
 }
 
-/// A running application. Dropping this value ends its processes.
+/// A running application, whose processes are killed on drop.
 pub(super) struct ApplicationServer {
     process: Child,
     pub(super) listen: SocketAddr,
 }
 
 impl ApplicationServer {
-    /// Returns when the application accepts connections.
+    /// Starts the application, and waits until it accepts connections.
     pub(super) fn start(start: &ApplicationStart<'_>) -> Result<Self, ExampleResult> {
         let listen = free_address();
         let log = File::create(start.folder.join("log")).expect("there is room for a file");
@@ -98,7 +95,7 @@ impl ApplicationServer {
             .stdin(Stdio::null())
             .stderr(log.try_clone().expect("a descriptor"))
             .stdout(log)
-            // The workers of PHP do not end with their parent.
+            // Use a process group, because PHP workers outlive their parent.
             .process_group(0);
         let process = binary::start(&mut command)
             .map_err(|error| ExampleResult::Failed(error.to_string()))?;

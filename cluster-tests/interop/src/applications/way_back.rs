@@ -12,7 +12,7 @@ use test_support::free_address;
 
 const PASSWORD: &str = "the-password-of-redis";
 
-/// A browser that logged in while the sessions were in Curfew is still logged in afterwards.
+/// Checks that a user stays logged in after the migration.
 pub(super) fn way_back(cluster: &TestCluster, folder: &Path) -> Result<(), ExampleResult> {
     let (redis, store) = (installed("redis-server")?, free_address());
     let before = ApplicationStart::new(cluster, folder, &EXPRESS);

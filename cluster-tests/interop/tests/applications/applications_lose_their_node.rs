@@ -1,4 +1,4 @@
-//! An application loses its node. No user is logged out, and pages keep working.
+//! When an application's node fails, users stay logged in and pages keep working.
 //!
 //! Express and Django use the Sentinel setups from `docs/use/redis-clients.md`.
 //!

@@ -22,7 +22,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use test_support::DEADLINE;
 
-/// The Python to run it with: it needs the packages `httpx` and `cryptography`.
+/// Selects the interpreter, which needs `httpx` and `cryptography`.
 const PYTHON: &str = "CURFEW_PYTHON";
 
 #[test]
@@ -83,7 +83,7 @@ fn python_verifier_survives_leader_kills() {
     PythonVerifier::follow(&cluster, &[leaver, leader]).comes_to("accepted", &spared);
 }
 
-/// The Python verifier: a JWT in, a verdict out.
+/// A Python subprocess that reads JWTs and prints a verdict for each.
 struct PythonVerifier {
     process: Child,
     questions: ChildStdin,
@@ -136,7 +136,7 @@ impl PythonVerifier {
         });
     }
 
-    /// Revokes a session through a node, and checks the verdicts from the acknowledgement on.
+    /// Revokes a session, and asserts that the verifier stops accepting it within `max_staleness`.
     #[track_caller]
     fn refused_in_time(&mut self, client: &RecordingClient, node: u64, session: &StartedSession) {
         let acknowledged = client.revoke_with_retry(node, session).t1;
@@ -159,7 +159,7 @@ impl PythonVerifier {
 
 impl Drop for PythonVerifier {
     fn drop(&mut self) {
-        // The process may have ended already.
+        // The process may have already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -175,7 +175,7 @@ fn interpreter() -> Command {
     Command::new(std::env::var_os(PYTHON).unwrap_or_else(|| "python3".into()))
 }
 
-/// Runs a module of the package.
+/// Builds a command that runs an SDK module.
 fn python(module: &str) -> Command {
     let mut command = interpreter();
     command
@@ -184,7 +184,7 @@ fn python(module: &str) -> Command {
     command
 }
 
-/// Why the package cannot run on this machine; `None` if it can.
+/// Returns a reason if the SDK can't run on this machine.
 fn python_is_missing() -> Option<String> {
     let mut check = interpreter();
     check.args(["-c", "import sys, cryptography, httpx; sys.exit(None if sys.version_info >= (3, 10) else 'it is older than 3.10')"]);

@@ -1,12 +1,13 @@
-//! G1, G3: six commands lead from three empty machines to an Express application on a fourth, which
-//! survives the loss of any node.
+//! G1, G3: the six commands in the getting started guide set up a three-node cluster and an Express
+//! application that survives the loss of any node.
 //!
-//! 1. Machine 1 serves with `--tls --redis`, and invites. Machines 2 and 3 join without a flag.
+//! 1. Machine 1 starts with `--tls --redis` and creates an invitation. Machines 2 and 3 join
+//!    without flags.
 //! 2. `curfew applications add shop` prints no warning. Its two files are copied to machine 4.
 //! 3. Machine 4 runs two applications with these files alone: one stores its sessions through the
 //!    Redis-compatible endpoint, and the other uses the SDK. Ada logs in to both.
-//! 4. Each node in turn is killed. Ada stays logged in, also after a restart of the applications.
-//!    Another user logs in, and a revocation ends that login. The node starts again without flags.
+//! 4. Each node is killed in turn. Ada stays logged in, even if the applications restart. Another
+//!    user logs in and is revoked. The node restarts without flags.
 //! 5. A revocation logs Ada out.
 //! 6. Neither the API key nor a user id crossed machine 1's network link unencrypted.
 
@@ -21,7 +22,6 @@ use std::path::Path;
 const APPLICATIONS: u64 = 4;
 /// The user in the example in `docs/use/node.md`.
 const ADA: &str = "ada";
-/// The address of the application that uses the Redis protocol.
 const BY_REDIS: &str = "http://localhost:8081";
 const BY_PACKAGE: &str = "http://localhost:8080";
 
@@ -110,7 +110,8 @@ fn readme_has_the_commands_of_this_story() {
     );
 }
 
-/// Runs the fifth command, and copies its files. Returns the lines.
+/// Registers the application, copies its files to its machine, and returns the contents of
+/// `shop.env`.
 fn add_application(machines: &NetworkMachines) -> String {
     let added = machines.curfew(1, &["applications", "add", "shop"]);
     let notes = String::from_utf8_lossy(&added.stderr);
@@ -128,7 +129,7 @@ fn add_application(machines: &NetworkMachines) -> String {
     String::from_utf8(added.stdout).expect("text")
 }
 
-/// Ends the applications if they run, and runs the sixth command for each.
+/// Starts or restarts both applications.
 fn start_applications(machines: &mut NetworkMachines) {
     machines.stop(APPLICATIONS);
     for command in [
@@ -173,7 +174,7 @@ fn is_logged_in(machines: &NetworkMachines, application: &str, user: &str) -> bo
     open(machines, user, "GET", &format!("{application}{path}")).ends_with(user)
 }
 
-/// Opens a page in the browser of a user, and reloads it while the application is unavailable.
+/// Fetches a page with the user's cookies, retrying while the application is unavailable.
 fn open(machines: &NetworkMachines, user: &str, method: &str, url: &str) -> String {
     let jar = format!("{user}.cookies");
     let browser = ["-sS", "--noproxy", "*", "-m", "15", "-b", &jar, "-c", &jar];
@@ -192,7 +193,7 @@ fn open(machines: &NetworkMachines, user: &str, method: &str, url: &str) -> Stri
     })
 }
 
-/// Returns when no node and no verifier accepts the sessions of the user.
+/// Revokes the user's sessions, and waits for all nodes and verifiers to confirm.
 fn revoke(machines: &NetworkMachines, machine: u64, user: &str) {
     wait_until("the revocation is confirmed", || {
         let revoked = machines.curfew(

@@ -8,11 +8,11 @@
 //! 4. The policy editor shows units and inline errors, warns about unsaved changes, and explains
 //!    the effect of a change.
 //! 5. A new API key gets the scopes for its purpose.
-//! 6. The operator adds two applications that share their users, and is warned about an earlier
+//! 6. The operator adds two applications that share their users, and is warned about an existing
 //!    key. Logging out a user identifies the application. An application can be removed only after
-//!    its key.
-//! 7. A user ID is treated as plain text in URLs and requests. Other IDs that consist of dots cause
-//!    no request.
+//!    its key is revoked.
+//! 7. User IDs are escaped in URLs and requests. Session IDs such as `..` are rejected without a
+//!    request.
 //! 8. A webhook is listed below the applications until it is removed.
 //! 9. A second tab is also signed in. Signing out there signs out the first tab.
 
@@ -83,7 +83,7 @@ fn finds_everything(browser: &Browser, client: &RecordingClient) {
         (OWN_TOKEN, &own),
     ] {
         view(browser, "live", "Revocations");
-        // A person pastes these.
+        // Simulate pasting.
         let _ = browser.run("document.querySelector('[name=what]').focus()");
         browser.devtools("Input.insertText", &json!({ "text": text }));
         browser.presses(ENTER);
@@ -168,7 +168,7 @@ fn keeps_the_view_while_loading(browser: &Browser, cluster: &TestCluster) {
         "{shown}"
     );
 
-    // The page was loaded after the logins, so only the node can know them.
+    // The page loaded after these logins, so the chart data must come from the node.
     browser.sees("Recent logins");
     browser.waits(
         "[...document.querySelectorAll('.tile')[1].querySelectorAll('title')]

@@ -17,7 +17,6 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::wait_until;
 use serde_json::{Value, json};
 
-/// The peer protocol of the earlier release.
 const EARLIER: u64 = 13;
 
 fn cluster_seen_by(cluster: &TestCluster, node: u64) -> Value {
@@ -42,7 +41,7 @@ fn shows_fresh(cluster: &TestCluster, expected: &Value) {
                     .iter()
                     .map(|member| &member["fresh"])
                     .collect();
-                // A node always knows about itself.
+                // A node always knows its own freshness.
                 let all = expected.as_array().expect("a list").iter().enumerate();
                 let is_so = all.clone().all(|(at, wanted)| {
                     fresh[at] == wanted || at as u64 + 1 == node && fresh[at] == true
@@ -116,8 +115,7 @@ fn receipt_is_drawn_while_it_arrives() {
         TestCluster::formed_as(ClusterPlan::new("cluster_view-receipt", 3).production_timers());
     let client = cluster.client("receipt");
     browser.go(&format!("http://{}/console", cluster.admin(1)));
-    // On a busy machine, the cluster may have no leader for a moment. Then the form can be sent
-    // again.
+    // Retry the sign-in, because the cluster may briefly have no leader on a busy machine.
     wait_until("the console opens", || {
         if browser.run("return document.querySelector('.signin button')?.disabled ?? null")
             == json!(false)
@@ -140,7 +138,7 @@ fn receipt_is_drawn_while_it_arrives() {
     view(&browser, "sessions/ada", "1 active session");
     browser.clicks("Revoke all");
     browser.sees("This will revoke 1 session");
-    // The page notes everything that the receipt has said.
+    // Record every intermediate state of the receipt.
     let _ = browser.run(
         "window.said = '';
          new MutationObserver(() => { window.said += document.querySelector('dialog')?.innerText ?? '' })

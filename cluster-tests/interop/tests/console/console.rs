@@ -2,12 +2,12 @@
 
 use cluster_tests::browser::Browser;
 
-// Keys, as the WebDriver protocol names them.
+// WebDriver key codes.
 pub(crate) const ENTER: &str = "\n";
 pub(crate) const ESCAPE: &str = "\u{e00c}";
 pub(crate) const TAB: &str = "\u{e004}";
 pub(crate) const UP: &str = "\u{e013}";
-/// Control and A, then the release of Control.
+/// Presses Ctrl+A and releases Ctrl.
 pub(crate) const SELECT_ALL: &str = "\u{e009}a\u{e000}";
 
 /// Signs in with an API key and waits for `text` to appear.
@@ -17,10 +17,10 @@ pub(crate) fn sign_in(browser: &Browser, key: &str, text: &str) {
     browser.sees(text);
 }
 
-/// Opens a view by its address and waits for `text` to appear.
+/// Navigates to a route and waits for `text` to appear.
 #[track_caller]
 pub(crate) fn view(browser: &Browser, address: &str, text: &str) {
-    // The console draws its pages in this listener, or marks `main` as busy.
+    // Wait for `hashchange`, when the console either renders the page or marks `main` as busy.
     let _ = browser.run(&format!(
         "if (location.hash === '#/{address}') return;
          location.hash = '#/{address}';
@@ -37,21 +37,19 @@ pub(crate) fn has_dialog(browser: &Browser, expected: bool) {
     ));
 }
 
-/// Closes the dialog, and waits until the address has none.
+/// Closes the dialog, and waits for the URL to update.
 #[track_caller]
 pub(crate) fn close(browser: &Browser) {
     browser.presses(ESCAPE);
     browser.waits("!document.querySelector('dialog') && !location.hash.includes('dialog')");
 }
 
-/// Types the number that the dialog asks for.
 #[track_caller]
 pub(crate) fn confirm_number(browser: &Browser) {
     let number = browser.run("return document.querySelector('[name=typed]').pattern");
     browser.types("typed", number.as_str().expect("a number"));
 }
 
-/// Clicks the dangerous button of the dialog.
 #[track_caller]
 pub(crate) fn choose(browser: &Browser) {
     let _ = browser.run("document.querySelector('dialog button.danger').click()");

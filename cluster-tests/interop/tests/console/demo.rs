@@ -1,13 +1,12 @@
-//! `curfew demo` in a real browser, from the first click to the last. Skipped if `chromium` or
-//! `chromedriver` is not installed.
+//! An end-to-end browser test of `curfew demo`. Skipped if `chromium` or `chromedriver` is not
+//! installed.
 //!
-//! 1. The first click logs out both devices. The ordinary JWT library still accepts, and counts
-//!    down.
-//! 2. The visitor kills the leader, logs in and out, and starts the node again. The figure does not
-//!    wait for the lease of that node.
-//! 3. A second tab shows the same state. There, the visitor repeats this by partitioning the
-//!    leader.
-//! 4. With two nodes gone, the page says so. No session is lost.
+//! 1. The first click logs out both devices. An ordinary JWT library still accepts the JWT, and a
+//!    countdown shows for how long.
+//! 2. The user kills the leader, logs in and out, and restarts the node. The logout latency appears
+//!    before that node's lease expires.
+//! 3. A second tab shows the same state, and repeats step 2 with a partition.
+//! 4. The page reports when two nodes are down. No session is lost.
 //! 5. The page shows an example from the manual. Its API key opens the console and revokes a
 //!    session.
 //! 6. Ctrl-C leaves no process and no file behind, and the page says that the demo has ended.
@@ -19,7 +18,7 @@ use cluster_tests::browser::pictures;
 use cluster_tests::facts::wait_for;
 use serde_json::{Value, json};
 
-/// Notes in `sawFigureFirst` whether the page shows a figure while the confirmation still waits.
+/// Sets `sawFigureFirst` if the latency appears while confirmation is still pending.
 const WATCH_FIGURE: &str = "const measure = document.getElementById('measure');
     window.sawFigureFirst = false;
     new MutationObserver(() => (sawFigureFirst ||= /Rejected after.*still waiting/s.test(measure.textContent)))
@@ -48,7 +47,7 @@ fn demo_tells_its_story_on_one_page() {
     browser.go(&second);
     page.offers("Pull the leader’s cable");
     page.shows("#measure", "with one node down");
-    // The link in the header comes first.
+    // Tab past the header link.
     browser.presses("\t\t");
     page.takes_step("Pull the leader’s cable");
     let cut = logs_in_and_out(page, "Stale");
@@ -94,8 +93,7 @@ fn first_click(page: DemoPage<'_>) {
     pictures::save(page.0, (1280, 800), "demo");
 }
 
-/// The other nodes elect a leader, and the logout does not wait for the node that is gone. Returns
-/// the id of that node.
+/// Checks that login and logout work without the failed leader, and returns its ID.
 fn logs_in_and_out(page: DemoPage<'_>, state: &str) -> u64 {
     let gone = node_id(page, ":is([data-state=dead], [data-state=cut])");
     page.completes_step("Log in again");
@@ -226,7 +224,7 @@ fn both_devices_show(page: DemoPage<'_>, answer: &str) {
     page.shows("#phone", answer);
 }
 
-/// The node whose item on the page matches a selector.
+/// Returns the ID of the node whose list item matches `selector`.
 fn node_id(page: DemoPage<'_>, selector: &str) -> u64 {
     let name = page.shows(&format!("#nodes li{selector} h3"), "Node");
     name.trim_start_matches("Node ")

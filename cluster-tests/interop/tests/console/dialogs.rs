@@ -3,13 +3,12 @@
 //!
 //! 1. The operator repeatedly presses Enter on the button that revokes all sessions, and none is
 //!    revoked. The same holds for a signing key.
-//! 2. The page under a dialog changes, and the dialog closes.
+//! 2. Navigating away closes an open dialog.
 //! 3. The operator rotates the API key that opened the console, which ends the console's session.
 //!    The new secret stays on the page until the operator has stored it.
 //! 4. All sessions are revoked after the operator types their count.
 //!
-//! Before that, the overview and the per-user dialog report that Curfew cannot identify the user of
-//! a stored session.
+//! The test first checks that the console warns about stored sessions with no identifiable user.
 
 use super::console::{ENTER, ESCAPE, choose, close, confirm_number, has_dialog, sign_in, view};
 use cluster_tests::browser::Browser;
@@ -19,7 +18,7 @@ use serde_json::json;
 
 const USERS: usize = 3;
 
-/// Presses Enter several times, beginning at the first dangerous button of the page.
+/// Focuses the page's first destructive button, and presses Enter several times.
 #[track_caller]
 fn press_enter_again_and_again(browser: &Browser) {
     let _ = browser.run("document.querySelector('main button.danger').focus()");
@@ -27,7 +26,7 @@ fn press_enter_again_and_again(browser: &Browser) {
     has_dialog(browser, true);
     for _ in 0..4 {
         browser.presses(ENTER);
-        // A request that the dialog may have sent is answered before this one.
+        // Make a round trip so that any request from the dialog completes first.
         let _ = browser.run(
             "return fetch('/livez').then(() => new Promise((resolve) => setTimeout(resolve)))",
         );
@@ -116,9 +115,9 @@ fn dangerous_dialogs_need_more_than_enter() {
     view("api-keys", "created by root");
     browser.clicks("Rotate");
     has_dialog(&browser, true);
-    // Without an overlap, the console's session ends at once.
+    // With no overlap period, the console's session ends immediately.
     let _ = browser.run("document.querySelector('[name=minutes]').value = 0");
-    // The reader presses Escape while the node has not answered yet.
+    // Press Escape while the request is pending.
     cluster.pause(1);
     choose(&browser);
     browser.presses(ESCAPE);

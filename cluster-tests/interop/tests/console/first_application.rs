@@ -6,8 +6,8 @@
 //! 3. An anonymous session and then a user's session are saved through the pasted Redis URL. The
 //!    page shows both.
 //! 4. The overview counts the anonymous session separately, and its times include the time zone.
-//! 5. The search finds a user by one word of the ID. The page shows escapes and revokes the correct
-//!    session.
+//! 5. The search finds a user by one word of the ID. The page escapes invisible characters and
+//!    revokes the correct session.
 //! 6. On a phone, the header takes at most a tenth of the screen, and the menu is behind a button.
 //! 7. The node is killed, and the tab's title reports it.
 

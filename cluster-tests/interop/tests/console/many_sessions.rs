@@ -20,13 +20,11 @@ const IMPORTED_AT_ONCE: usize = 1_000;
 const USERS: usize = 100_000;
 const SESSIONS_OF_ADA: usize = 10_000;
 const PAGES: usize = 5;
-/// The processor time that the browser may need to show the next sessions. It needs about 50 ms,
-/// and much more if it gets all of them at once.
+/// Rendering a page takes about 50 ms of CPU time, but would take far longer without pagination.
 const WORK_OF_A_PAGE_MAX: Duration = Duration::from_millis(300);
 
-/// This button leads to the search.
 const HARMLESS: [&str; 1] = ["Search"];
-/// Returns the buttons and fields of the view, without its filters.
+/// Lists the view's buttons and inputs, excluding filters.
 const CONTROLS: &str =
     "return [...document.querySelectorAll('main :is(button, input, select, textarea)')]
     .filter((it) => !it.closest('[role=search]')).map((it) => it.innerText || it.name)";
@@ -132,7 +130,7 @@ fn finds_one_of_many(browser: &Browser) {
     browser.sees("No such user");
 }
 
-/// The browser shows the last page of those that were turned.
+/// Expects the browser to be on page `PAGES`.
 fn keeps_the_page(browser: &Browser) {
     let first = "return document.querySelector('.devices > li').dataset.key";
     let before = browser.run(first);
@@ -149,8 +147,7 @@ fn keeps_the_page(browser: &Browser) {
     browser.sees(&format!("Page {}", PAGES - 1));
 }
 
-/// Imports so many sessions of an Express application. That is quicker than to start them, because
-/// the node signs no JWT.
+/// Importing is faster than starting sessions, because no JWTs are signed.
 fn import_many(client: &RecordingClient, sessions: usize, user: fn(usize) -> String) {
     let session = |at: usize| {
         let (user, encode) = (user(at), |text: String| STANDARD.encode(text));
@@ -166,7 +163,6 @@ fn import_many(client: &RecordingClient, sessions: usize, user: fn(usize) -> Str
     }
 }
 
-/// Checks that the view has no button and no field that changes something.
 #[track_caller]
 fn only_shows(browser: &Browser, view: &str) {
     let controls = browser.run(CONTROLS);
@@ -182,7 +178,6 @@ fn only_shows(browser: &Browser, view: &str) {
     );
 }
 
-/// The processor time that the page has used so far.
 fn work(browser: &Browser) -> Duration {
     let metrics = browser.devtools("Performance.getMetrics", &json!({}));
     let work = metrics["metrics"]

@@ -1,17 +1,17 @@
 //! The console in a real browser. Skipped if `chromium` or `chromedriver` is not installed.
 //!
 //! 1. A wrong API key is rejected. The root key opens the overview of node 1.
-//! 2. A user id with HTML stays text. A long id and a long user agent fit every screen.
-//! 3. Every view opens, and is accessible (`looks`).
+//! 2. HTML in a user ID is escaped. Long IDs and user agents fit every screen.
+//! 3. Every view opens and passes the accessibility checks.
 //! 4. A laptop is stolen. The operator revokes its session with the keyboard alone, and gets a
 //!    receipt.
-//! 5. The link of the receipt opens on node 2, in another window. That console revokes the user's
-//!    other sessions, and they disappear from the first window without reloading.
-//! 6. A follower is killed. The page marks it within 2 seconds, and says what that means.
+//! 5. The receipt's link opens on node 2, in another window. That console revokes the user's other
+//!    sessions, and they disappear from the first window without reloading.
+//! 6. A follower is killed. The page reports the failure and its impact within 2 seconds.
 //! 7. The audit log contains none of the console's reads. The browser reported no page errors, and
 //!    the page contacted no other host.
-//! 8. Node 1 is killed. The page says so, and continues when the node is back.
-//! 9. The session of the console is revoked, and the page asks for a new sign-in.
+//! 8. Node 1 is killed. The page reports the lost connection, and recovers after a restart.
+//! 9. The console's session is revoked, and the page asks for a new sign-in.
 
 use super::console::{ENTER, TAB, close, has_dialog, sign_in, view};
 use cluster_tests::acking::AckingSubscriber;
@@ -27,7 +27,6 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use test_support::DEADLINE;
 
-/// A user id that would run a script if a page took it for HTML.
 const HTML: &str = "<img src=x onerror=document.title='owned'>";
 
 const MAC: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 \
@@ -37,15 +36,14 @@ const IPHONE: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 18_1 like Mac OS X) App
 const WINDOWS: &str =
     "Mozilla/5.0 (Windows NT 10.0; Win64; x64; rv:133.0) Gecko/20100101 Firefox/133.0";
 
-/// The size of the pictures in the documents.
 const PICTURE: (u32, u32) = (1280, 800);
 
-/// How soon the page must mark a killed node.
+/// How soon the page must report a killed node.
 const MARKED_WITHIN: Duration = Duration::from_secs(2);
-/// How many node and browser threads must run in sequence between the kill and the mark. Each may
-/// have to wait for a CPU.
+/// The number of thread handoffs between the kill and the page update. Each may have to wait for a
+/// CPU.
 const HAND_OVERS: u32 = 10;
-/// Notes how long it takes from now on until the page marks a node.
+/// Measures the time until the page reports an unresponsive node.
 const MEASURE: &str = "const began = performance.now();
     window.marked = new Promise((resolve) => new MutationObserver((_, observer) => {
       if (!document.body.textContent.includes('not responding')) return;
@@ -53,7 +51,7 @@ const MEASURE: &str = "const began = performance.now();
       resolve(Math.round(performance.now() - began));
     }).observe(document.body, { childList: true, characterData: true, subtree: true }))";
 
-/// A user logs in on a device that the application has noted.
+/// Starts a session with the given device attributes.
 #[track_caller]
 fn log_in(client: &RecordingClient, user: &str, attributes: &Value) -> StartedSession {
     let body = json!({"attributes": attributes, "factors": [{"method": "pwd"}, {"method": "otp"}]});
@@ -129,7 +127,7 @@ fn console_shows_and_ends_sessions() {
 
 fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster) {
     let client = cluster.client("laptop");
-    // A node that has just started holds its first confirmation back for as long as a lease lasts.
+    // A newly started node delays its first confirmation by one lease duration.
     let first = cluster.client("first").everywhere().time_limit(DEADLINE);
     first.revoke_user(1, "nobody", None).done("a confirmation");
     let verifiers = [1, 2, 2, 3].map(|node| AckingSubscriber::on(cluster, node));
@@ -210,7 +208,7 @@ fn ends_a_stolen_laptop(browser: &Browser, looks: &Looks, cluster: &TestCluster)
     }
 }
 
-/// Users log in and out for three minutes, so that the plots have something to show.
+/// Generates three minutes of logins and logouts for the screenshots.
 fn fill_the_plots(cluster: &TestCluster) {
     let client = cluster.client("plots");
     for turn in 1..=360_usize {

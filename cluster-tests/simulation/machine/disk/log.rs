@@ -97,14 +97,15 @@ impl LogFile {
         self.durable.purged
     }
 
-    /// Some of the changes that waited for a sync may have reached the disk all the same.
+    /// Simulates a crash, in which a random prefix of the unsynced changes survives.
     pub(super) fn crash(&mut self) {
         let kept = chance::below(2) * chance::within(0..=self.unsynced.len() as u64);
         self.write(kept as usize, None);
         self.unsynced.clear();
     }
 
-    /// Lets the log of a new process continue after the tables, as `curfew-store` does.
+    /// Checks the log against the tables at startup and skips ahead if they are newer, as
+    /// `curfew-store` does.
     pub(super) fn join(&mut self, tables: Option<LogPos>) {
         if let Some(tables) = tables {
             let next = self.durable.range(&(tables.index..u64::MAX)).next();
@@ -119,7 +120,8 @@ impl LogFile {
         self.visible = self.durable.clone();
     }
 
-    /// Makes the oldest changes durable. `tables` is the last entry that the tables have on the disk.
+    /// Persists the oldest `count` changes. `applied` is the last entry that is durable in the
+    /// tables.
     fn write(&mut self, count: usize, tables: Option<LogPos>) -> Vec<OnSynced> {
         let mut waiting = Vec::new();
         for (change, on_synced) in self.unsynced.drain(..count) {
@@ -137,7 +139,8 @@ impl LogFile {
         waiting
     }
 
-    /// The committed position follows the entries, and the marker follows that at some time.
+    /// Persists the committed position if its entry is durable, and occasionally updates the
+    /// marker.
     fn write_committed(&mut self) {
         if index(self.visible.committed) <= index(self.durable.last()) {
             self.durable.committed = self.visible.committed;
@@ -148,15 +151,13 @@ impl LogFile {
     }
 }
 
-/// Where the log begins and ends.
 pub struct LogBounds {
-    /// The last entry that was purged.
     pub last_purged: Option<LogPos>,
     /// The last entry, which may have been purged.
     pub last: Option<LogPos>,
 }
 
-/// The log of a process.
+/// A process's handle to the simulated log.
 #[derive(Clone)]
 pub struct Log {
     disk: Disk,
@@ -275,7 +276,7 @@ impl Log {
         self.read_blocking(&range, usize::MAX)
     }
 
-    /// Sometimes returns few entries, as if they were large.
+    /// Randomly returns fewer entries than requested, to simulate large entries.
     pub async fn read_some(
         &self,
         range: Range<u64>,
@@ -303,7 +304,7 @@ impl Log {
         Ok(entries.cloned().collect())
     }
 
-    /// No simulated log comes near a limit of bytes.
+    /// Returns 0, because simulated logs never approach a size limit.
     pub fn bytes_after(&self, _: u64) -> u64 {
         0
     }

@@ -1,4 +1,4 @@
-//! The snapshots. The disk keeps the newest one.
+//! Simulated snapshots. Only the newest one is retained.
 
 use super::{Disk, index};
 use crate::chance;
@@ -16,7 +16,6 @@ const INSTALL_MARGIN_BYTES: u64 = 16 << 20;
 type KeyAndValue = (Vec<u8>, Vec<u8>);
 type Content = (SnapshotMeta, Vec<(Blob, Blob)>);
 
-/// A whole snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     content: Arc<Content>,
@@ -40,7 +39,7 @@ impl SnapshotFile {
         false
     }
 
-    /// Sometimes returns a part, so that a transfer has several steps, as that of a large state.
+    /// Randomly returns a short chunk, so that even small snapshots take several steps to transfer.
     pub fn read_chunk(&self, offset: u64, max: usize) -> Result<Vec<u8>, StoreError> {
         let rest = &self.bytes[offset as usize..];
         let max = max.min(1 + self.bytes.len() / chance::within(1..=3) as usize);
@@ -69,7 +68,6 @@ impl SnapshotFile {
     }
 }
 
-/// The snapshots of a process.
 #[derive(Clone)]
 pub struct Snapshots(pub(super) Disk);
 
@@ -122,7 +120,6 @@ impl Snapshots {
     }
 }
 
-/// A snapshot that is being received.
 pub struct Receiving {
     bytes: Vec<u8>,
     snapshots: Snapshots,

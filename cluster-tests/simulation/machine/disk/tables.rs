@@ -8,12 +8,11 @@ use curfew_state::Row;
 use curfew_store::{LogPos, StoreError};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Applying waits while it is this many entries ahead of the log's last sync.
+/// Writes block while they are this many entries ahead of the last log sync.
 const UNSYNCED_ENTRIES_MAX: u64 = 50;
 
 type Membership = Option<(LogPos, Bytes)>;
 
-/// The last entry and the last membership that the tables have.
 #[derive(Default, Clone)]
 pub struct TablesMeta {
     pub last_applied: Option<LogPos>,
@@ -63,7 +62,6 @@ impl TablesFile {
     }
 }
 
-/// The tables of a process.
 #[derive(Clone)]
 pub struct Tables {
     disk: Disk,
@@ -140,7 +138,7 @@ impl Tables {
         index(tables.queued.back().map(|it| it.0).or(tables.applied()))
     }
 
-    /// Waits until the log has synced an entry, if it has that entry.
+    /// Waits until the log has synced `required_index` or its last entry, whichever is lower.
     async fn wait_for_log(&self, needed: Option<u64>) {
         let needed = needed.min(index(self.log.state().last));
         let mut synced = self.log.synced();

@@ -1,5 +1,5 @@
-//! A verifier's requests to a node, replacing HTTP with one request per connection. The bodies are
-//! the same as on the real routes.
+//! A minimal replacement for the HTTP API that verifiers use. Each connection carries one request,
+//! and response bodies match the real routes.
 
 use bytes::Bytes;
 use curfew_consensus::feed::{Hub, StaleMode, Subscription};
@@ -17,11 +17,11 @@ use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 pub(super) const PORT: u16 = 7400;
 pub(super) const ROOT_KEY: SecretHash = SecretHash([1; 32]);
-/// The maximum number of revocations in a page of the list.
+/// Maximum number of revocations per page.
 const PAGE_LIMIT: usize = 200;
 
 pub(super) type Connection = Framed<TcpStream, LengthDelimitedCodec>;
-/// The opened signing keys of a node, once it has some.
+/// A node's decrypted signing keys, or `None` until they are loaded.
 pub(super) type OpenKeys = Arc<Mutex<Option<Arc<SigningKeys>>>>;
 
 #[derive(Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub(super) enum ApiRequest {
     },
 }
 
-/// Sends a request. A node that refuses it closes the connection.
+/// Sends a request. The node signals a rejection by closing the connection.
 pub(super) async fn send(node: Host, request: &ApiRequest) -> Option<Connection> {
     let stream = TcpStream::connect(network::address(node, PORT)).await;
     let mut connection = Framed::new(stream.ok()?, LengthDelimitedCodec::new());

@@ -1,5 +1,5 @@
-//! Chooses the callers' requests and their targets. Callers use every node, including paused and
-//! removed ones, and mostly query sessions that have just ended.
+//! Generates random client requests. Clients use every node, including paused and removed ones, and
+//! mostly query sessions that have just ended.
 
 use super::hosts::Hosts;
 use super::node::Node;
@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const STORED_KEYS: u64 = 6;
-/// A node gets no further call while so many are under way there.
+/// Maximum number of concurrent calls per node.
 const CALLS_UNDER_WAY_MAX: usize = 300;
-/// The same limit for a paused node. These calls run first when it resumes.
+/// Maximum number of calls queued on a paused node. They run first when it resumes.
 const PAUSED_CALLS_MAX: usize = 20;
 
-/// Starts the calls of one millisecond.
+/// Issues the calls for the current millisecond.
 pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
     let verifier = pick(&hosts.verifiers).expect("there are verifiers");
     if (verifier.machine.is_running() || one_in(100))
@@ -52,7 +52,7 @@ pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
     }
 }
 
-/// A local read of a session that does not exist needs a barrier, so those come seldom.
+/// Rarely picks a nonexistent session, because reading one forces a read barrier.
 fn session_to_read(notes: &Notes) -> Option<CallNumber> {
     let session = match one_in(2) {
         true => recent(&notes.targets)?,
@@ -62,7 +62,7 @@ fn session_to_read(notes: &Notes) -> Option<CallNumber> {
     (exists || one_in(8)).then_some(session)
 }
 
-/// `None` stands for a command of the operator.
+/// Returns a random write, or `None` if an admin command should be sent instead.
 fn any_write(plan: &Plan, notes: &mut Notes) -> Option<Request> {
     let (user, key) = (below(plan.users), any_key(plan));
     let (session, its) = recent(&notes.starts).unwrap_or_default();
@@ -95,7 +95,7 @@ fn any_write(plan: &Plan, notes: &mut Notes) -> Option<Request> {
     Some(request)
 }
 
-/// `other` is an earlier session, and `its` what that was started with.
+/// Generates parameters for a new session, which may retry, replace, or refer to an earlier one.
 fn new_session(user: u64, other: CallNumber, its: NewSession) -> NewSession {
     let mut new = NewSession {
         user: Some(user),
@@ -108,7 +108,7 @@ fn new_session(user: u64, other: CallNumber, its: NewSession) -> NewSession {
         2 if its.ttl_ms.is_none() => new.actor = Some(other),
         3 => new.earlier = Some(other),
         4 | 5 => new.linked_at = Some((now_ms() / 1000).saturating_sub(below(3))),
-        // The call replaces this by its own number.
+        // Placeholder that `write` replaces with the actual call number.
         6 => new.retries = Some(CallNumber::MAX),
         _ => {}
     }
@@ -125,7 +125,7 @@ fn any_key(plan: &Plan) -> StoredKey {
     }
 }
 
-/// Lets each node try to write until it has done that once.
+/// Spawns a task on each node that retries until one write succeeds.
 pub(super) fn write_everywhere(hosts: &Hosts) {
     notes::with(|notes| notes.have_written.clear());
     for host in &hosts.nodes {
@@ -144,8 +144,7 @@ async fn write_once(node: Arc<Node>) {
     notes::with(|notes| notes.have_written.insert(node.id));
 }
 
-/// Whether all members have completed the write of [`write_everywhere`], except for those that are
-/// out of service because of a wrong row.
+/// Whether [`write_on_all_nodes`] has completed on every member that is still in service.
 pub(super) fn have_written_everywhere(hosts: &Hosts) -> bool {
     let has_written = |id| notes::with(|notes| notes.have_written.contains(&id));
     let is_done = |id| has_written(id) || hosts.nodes[usize::from(id) - 1].is_out_of_service();
@@ -156,7 +155,7 @@ pub(super) fn have_written_everywhere(hosts: &Hosts) -> bool {
     })
 }
 
-/// Asks a member about each session and each stored key, so that a write shows that has come late or is lost.
+/// Reads back every session and stored key to expose lost or late writes.
 pub(super) fn read_everything(plan: &Plan, hosts: &Hosts) {
     let (starts, members) = notes::with(|notes| (notes.starts.clone(), notes.have_written.clone()));
     let members: Vec<_> = members.into_iter().collect();

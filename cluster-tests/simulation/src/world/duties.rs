@@ -1,5 +1,5 @@
-//! Commands that never end a session early: the leader's periodic tasks and operator commands. They
-//! run late and in small batches so that they overlap with the callers' requests.
+//! The leader's maintenance tasks and random admin commands, none of which end a session early.
+//! Tasks run late and in small batches so that they overlap with client requests.
 
 use super::node::Node;
 use super::writes::{BY, SHOP, WEB, next_key, propose_other, provider};
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 const WEBHOOK: &str = "audit";
 
-/// Returns the next command of one periodic task, if it has work. The number limits its size.
+/// Returns the task's next command if it has work to do. The last argument is the batch size limit.
 type Duty = fn(&State, Timestamp, u64) -> Option<Command>;
 
 const DUTIES: [Duty; 8] = [
@@ -59,7 +59,7 @@ pub(super) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Finds in each stored session the user that it has already.
+/// Reindexes the next batch of stored sessions without changing their users.
 fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
     let reindex = state.reindex()?;
     let (revs, next) =
@@ -92,7 +92,6 @@ fn deliver(state: &State, _: Timestamp, max: u64) -> Option<Command> {
     }))
 }
 
-/// Proposes one command of an operator, or the times at which sessions were seen.
 pub(super) async fn administer(node: Arc<Node>) {
     let command = any_command(&node, &node.cluster.view().read());
     propose_other(&node, command).await;

@@ -1,4 +1,4 @@
-//! All machines of a simulation. They take turns, in a new order each millisecond.
+//! The simulated hosts, which are scheduled in a random order each millisecond.
 
 use super::faults::wrong_row;
 use super::invariants::check_lease;
@@ -14,7 +14,8 @@ use simulated_machine::network::{self, Host, now_ms};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// A node has its id as its host. Those after the founders may join.
+/// Host IDs of the nodes, equal to their node IDs. IDs beyond the initial members are for nodes
+/// that join later.
 pub(super) const NODES: RangeInclusive<Host> = 1..=7;
 const VERIFIERS: RangeInclusive<Host> = 11..=12;
 
@@ -58,12 +59,11 @@ impl Hosts {
             .expect("the host exists")
     }
 
-    /// The nodes that have finished their start.
     pub(super) fn serving(&self) -> impl Iterator<Item = Arc<Node>> {
         self.nodes.iter().filter_map(NodeHost::serving)
     }
 
-    /// The node that leads in the highest term.
+    /// Returns the leader with the highest term.
     pub(super) fn leader(&self) -> Option<Arc<Node>> {
         let leaders = self
             .serving()
@@ -71,7 +71,7 @@ impl Hosts {
         leaders.max_by_key(|node| node.cluster.term())
     }
 
-    /// Lets a millisecond pass.
+    /// Advances the simulation by one millisecond and checks the invariants.
     pub(super) fn tick(&mut self) -> Result<(), Violation> {
         network::with(network::Network::tick);
         let mut machines: Vec<_> = self.machines().collect();
@@ -88,7 +88,7 @@ impl Hosts {
         notes::with(|notes| notes.violation.take()).map_or(Ok(()), Err)
     }
 
-    /// Lets time pass until a condition holds.
+    /// Advances the simulation until `condition` holds or the timeout expires.
     pub(super) fn run_until(
         &mut self,
         what: &str,
@@ -117,7 +117,6 @@ impl Hosts {
             && self.verifiers.iter().all(VerifierHost::is_ready)
     }
 
-    /// Whether no call is under way.
     pub(super) fn are_idle(&self) -> bool {
         self.nodes.iter().all(|node| node.calls_under_way() == 0)
     }

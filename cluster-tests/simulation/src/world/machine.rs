@@ -11,23 +11,24 @@ use simulated_machine::network::{self, Host, now_ms};
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// True time at the start of each simulation: 2026-01-01T10:00:00Z.
+/// Simulated time starts at 2026-01-01T10:00:00Z.
 pub(super) const WALL_MS_AT_START: u64 = 1_767_261_600_000;
 const NS_PER_MS: u64 = 1_000_000;
-/// A smaller step of the wall clock may count as no jump, so no guarantee covers a shorter freeze.
+/// The smallest wall clock jump that is reliably detected. The guarantees don't cover shorter
+/// freezes.
 pub(super) const JUMP_MIN_MS: u64 = 200;
-/// A wall clock that is wrong by more is surely ahead of cluster time.
+/// A wall clock with a larger offset is certain to be ahead of cluster time.
 const AHEAD_MIN_MS: i64 = 60_000;
 
 pub(super) struct Machine {
     pub(super) host: Host,
     /// The number of faults that currently stop the process while the clocks keep running.
     pub(super) pauses: u32,
-    /// How many faults stop the process and the boot clock, as the pause of a virtual machine does.
+    /// The number of active faults that stop both the process and the boot clock, like a VM pause.
     pub(super) freezes: u32,
     pub(super) wall_offset_ms: i64,
     boot_ns: u64,
-    /// How far the boot clock advances in a true millisecond.
+    /// Boot clock advance per simulated millisecond, including drift.
     ns_per_tick: u64,
     process: Option<Process>,
 }
@@ -35,17 +36,18 @@ pub(super) struct Machine {
 struct Process {
     runtime: Runtime,
     hands: ManualClock,
-    /// The boot clock up to which the timers of the runtime have run.
+    /// The boot time that the runtime's timers have been advanced to.
     timers_ms: u64,
-    /// Takes a reading with the clock that counts the jumps.
+    /// Samples the process's clocks so that it can detect jumps.
     read_clocks: Box<dyn Fn()>,
-    /// The error of the wall clock when the process last ran, and how long the machine was frozen since.
+    /// The wall clock offset when the process last ran.
     seen_offset_ms: i64,
     frozen_ms: i64,
 }
 
 impl Process {
-    /// Whether this error of the wall clock would hide a freeze, so that no guarantee covers it.
+    /// Whether changing the wall clock offset to `offset_ms` would make a freeze undetectable,
+    /// which the guarantees don't cover.
     fn is_freeze_hidden(&self, offset_ms: i64) -> bool {
         let step_ms = self.frozen_ms + offset_ms - self.seen_offset_ms;
         let is_jump = step_ms.unsigned_abs() >= JUMP_MIN_MS
@@ -97,7 +99,7 @@ impl Machine {
         clock
     }
 
-    /// For a process that counts the jumps of the wall clock itself.
+    /// Overrides how the clocks are sampled, for a process with its own jump detection.
     pub(super) fn read_clocks_by(&mut self, read: impl Fn() + 'static) {
         self.process.as_mut().expect("it has started").read_clocks = Box::new(read);
     }
@@ -106,14 +108,14 @@ impl Machine {
         self.process = None;
     }
 
-    /// Gives the process a task, if there is a process.
+    /// Spawns a task in the current process, if any.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(process) = &self.process {
             process.runtime.spawn(task);
         }
     }
 
-    /// Lets a true millisecond pass.
+    /// Advances the machine by one simulated millisecond.
     pub(super) fn tick(&mut self) {
         if self.freezes == 0 {
             self.boot_ns += self.ns_per_tick;
@@ -139,7 +141,8 @@ impl Machine {
         });
     }
 
-    /// A step that would hide a freeze comes one reading later.
+    /// Updates the process's clocks. If a clock step would mask a freeze, the process observes the
+    /// freeze first.
     fn set_hands(&mut self) {
         let (boot, offset_ms) = (BootTime(self.boot_ns / 1000), self.wall_offset_ms);
         let process = self.process.as_mut().expect("it is running");

@@ -1,5 +1,5 @@
-//! One simulation: forms a cluster, lets callers use it under faults, ends the faults, and checks that the
-//! cluster recovers.
+//! A single simulation run: forms a cluster, runs a workload under faults, repairs the faults, and
+//! checks that the cluster recovers.
 
 mod api;
 mod callers;
@@ -33,14 +33,14 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-/// How long a new cluster may need until all nodes and verifiers are fresh, milliseconds.
+/// Time allowed for all nodes and verifiers of a new cluster to become fresh.
 const FORMING_MAX_MS: u64 = 60_000;
-/// How long after the last fault each member must have done a write, milliseconds.
+/// Time allowed after the last fault for every member to complete a write.
 const RECOVERY_MAX_MS: u64 = 30_000;
 /// How long a write may take in a fault-free cluster, in addition to its round trips.
 const CALM_WORK_MAX_MS: u64 = 60;
 
-/// Runs the simulation of a seed. A process must call this only once.
+/// Runs the simulation for `seed`. Must be called at most once per process.
 pub(crate) fn run(seed: u64) -> Result<Summary, Violation> {
     own_build::seed(seed);
     let plan = Plan::draw();
@@ -53,7 +53,7 @@ pub(crate) fn run(seed: u64) -> Result<Summary, Violation> {
     let lived = live(&plan, &mut hosts);
     drop(hosts);
     let (history, reached) = notes::take();
-    // A wrong response says more than the standstill that may follow it.
+    // Report safety violations first, because they may be the cause of a later stall.
     if let Some(violation) = history_checker::check(&history).into_iter().next() {
         return Err(violation);
     }
@@ -68,7 +68,7 @@ pub(crate) fn has_features(seed: u64, names: &str) -> bool {
     names.split_whitespace().all(|name| plan.has_feature(name))
 }
 
-/// Prints the log lines of all hosts, each with true time and its host.
+/// Enables logging to stderr, prefixing each line with the simulated time and host.
 pub(crate) fn print_logs(filter: Targets) {
     let time: fn(&mut Writer<'_>) -> std::fmt::Result = |out| {
         let host = network::with(|network| network.current);
@@ -116,11 +116,12 @@ fn live(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Without faults, a write needs the round trip to the leader, and that of the leader to a majority.
+/// Checks that every write succeeds within two round trips: one to the leader and one from the
+/// leader to a quorum.
 fn check_calm(plan: &Plan, began_ms: u64) -> Result<(), Violation> {
     let round_trip_ms = 2 * plan.one_way_ms.end() + 2;
     let bound_ms = 2 * round_trip_ms + CALM_WORK_MAX_MS;
-    // The periodic tasks never stop, so the end of the simulation may cut their last calls.
+    // Skip the final calls, because maintenance writes may still be in flight when the run ends.
     let checked_ms = began_ms..now_ms() - bound_ms;
     let is_late = |call: &&Call| {
         let has_failed = matches!(call.response, Response::Unknown | Response::Unavailable);

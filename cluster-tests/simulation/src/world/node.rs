@@ -1,4 +1,5 @@
-//! A node: the real consensus, state and feed on a simulated machine, wired as `curfew-server` wires them.
+//! A simulated node: the real consensus, state, and feed code, wired together as in
+//! `curfew-server`.
 
 use super::faults::wrong_row;
 use super::hosts::NODES;
@@ -36,7 +37,7 @@ pub(super) fn peer_address(id: Host) -> String {
     network::address(id, PEER_PORT).to_string()
 }
 
-/// The machine of a node, with what outlasts its processes.
+/// A node's machine and the state that survives process restarts.
 pub(super) struct NodeHost {
     pub(super) machine: Machine,
     pub(super) disk: Disk,
@@ -45,18 +46,17 @@ pub(super) struct NodeHost {
     key: NodeKey,
     plan: Plan,
     node: Arc<SetOnce<Arc<Node>>>,
-    /// Each call under way has a clone.
+    /// Each in-flight call holds a clone, so the reference count tracks them.
     calls: Arc<()>,
 }
 
-/// A node that has finished its start.
+/// A fully started node.
 pub(super) struct Node {
     pub(super) id: Host,
     pub(super) cluster: Cluster,
     pub(super) hub: Hub,
     pub(super) ring: Arc<SecretRing>,
     pub(super) plan: Plan,
-    /// Whether the state contained the wrong row when this process loaded it.
     pub(super) has_loaded_wrong_row: bool,
     events: Arc<EventListener>,
 }
@@ -127,7 +127,7 @@ impl NodeHost {
         async move { slot.wait().await.clone() }
     }
 
-    /// Runs a call in the process of the node, if that serves.
+    /// Spawns a call in the node's process. Does nothing if the node hasn't started.
     pub(super) fn call<F>(&self, call: impl FnOnce(Arc<Node>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -237,7 +237,7 @@ impl Node {
         )
     }
 
-    /// No simulated fault may stop Raft. [`wrong_row::check`] decides whether a node may be disabled.
+    /// Reports a violation if Raft stops. Disabled nodes are left to [`corruption::check`].
     async fn watch_for_exit(&self) {
         let reason = self.cluster.died().await;
         if self.is_disabled() {
@@ -252,7 +252,7 @@ impl Node {
     }
 }
 
-/// The timers are the defaults.
+/// Builds the node's settings, using the default timers.
 fn settings(id: Host, plan: &Plan) -> ConsensusSettings {
     let api = |id| network::address(id, api::PORT).to_string();
     let founders = (1..=plan.founders).map(|id| Peer {
@@ -315,7 +315,7 @@ impl EventListener {
         }
     }
 
-    /// Records when the newly applied entries were stamped, and which leader proposed them.
+    /// Records the timestamp, term, and leader of newly applied entries.
     fn probe_entries(&self) {
         let state = self.view.read();
         let applied = state.last_applied();

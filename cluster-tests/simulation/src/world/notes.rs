@@ -1,5 +1,4 @@
-//! State shared by a simulation's callers: the history, and the data needed to identify sessions
-//! and JWTs.
+//! Records a run's history, along with the sessions and JWTs that the simulated clients share.
 
 use super::faults::wrong_row::WrongRow;
 use super::invariants::AppliedTimes;
@@ -14,7 +13,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How often each thing has happened that a simulation is meant to reach.
+/// Counts of notable events, which show what a run exercised.
 pub(super) type Reached = BTreeMap<&'static str, u64>;
 
 thread_local! {
@@ -24,23 +23,22 @@ thread_local! {
 #[derive(Default)]
 pub(super) struct Notes {
     pub(super) history: History,
-    /// The calls that have tried to start a session.
+    /// Every attempt to start a session.
     pub(super) starts: Vec<(CallNumber, NewSession)>,
-    /// The sessions that a call has begun to end or to change, oldest first.
+    /// Sessions targeted by a revocation or update, oldest first.
     pub(super) targets: Vec<CallNumber>,
-    /// The JWTs of each session.
     pub(super) jwts: BTreeMap<CallNumber, Vec<HeldJwt>>,
     /// The call that tried to store each value with a TTL.
     pub(super) ttl_values: BTreeMap<Vec<u8>, CallNumber>,
-    /// The ids of the signing keys, by their numbers.
+    /// Signing key IDs, indexed by key number.
     pub(super) kids: Vec<String>,
-    /// The nodes that have done a write since the last fault.
+    /// Nodes that have completed a write since the last fault.
     pub(super) have_written: BTreeSet<Host>,
-    /// The old and the new node of a replacement that has just been asked for.
+    /// The old and new node of a pending member replacement.
     pub(super) replacement: Option<(Host, Host)>,
     pub(super) wrong_row: WrongRow,
     pub(super) applied: AppliedTimes,
-    /// What has ended the simulation before its time.
+    /// The violation that aborts the run, if any.
     pub(super) violation: Option<Violation>,
     reached: Reached,
 }
@@ -53,7 +51,7 @@ pub(super) struct HeldJwt {
 }
 
 impl Notes {
-    /// The number that the history has for a signing key.
+    /// Returns a signing key's number in the history, assigning one if needed.
     pub(super) fn key_number(&mut self, kid: &str) -> usize {
         self.kids
             .iter()
@@ -101,13 +99,13 @@ pub(super) fn end_call(call: CallNumber, response: Response) {
     tracing::debug!("{call}");
 }
 
-/// One of the items, most often one of the last.
+/// Picks a random item, favoring the most recent ones.
 pub(super) fn recent<T: Copy>(items: &[T]) -> Option<T> {
     let back = magnitude(1..=items.len().max(1) as u64) as usize;
     items.len().checked_sub(back).map(|at| items[at])
 }
 
-/// The id of the session that a call tries to start.
+/// Derives a session's ID from the number of the call that starts it.
 pub(super) fn session_id(call: CallNumber) -> SessionId {
     SessionId((call as u128).to_le_bytes())
 }

@@ -1,5 +1,5 @@
-//! The few calls that compile only with the flags of `scripts/simulate`. Every other build compiles and
-//! lints the rest of the simulator, but cannot run it.
+//! Wrappers for APIs that exist only with the `--cfg` flags that `scripts/simulate` sets. Other
+//! builds get stubs, so that they can still compile and lint the simulator.
 
 #[cfg(curfew_simulation)]
 pub(super) use with_flags::*;
@@ -18,7 +18,7 @@ mod with_flags {
         view.replace(state);
     }
 
-    /// A panic in one of its tasks ends the simulation.
+    /// Builds a seeded runtime with paused time. A panic in any task aborts the simulation.
     pub(crate) fn paused_runtime() -> Runtime {
         let runtime = Builder::new_current_thread()
             .enable_time()
@@ -38,7 +38,7 @@ mod without_flags {
         unreachable!("{WHY}")
     }
 
-    /// In this build, consensus wants a real disk and a real socket.
+    /// Satisfies the type checker, because this build of consensus expects real disks and sockets.
     pub(crate) fn for_consensus<Simulated, Real>(_: Simulated) -> Real {
         unreachable!("{WHY}")
     }

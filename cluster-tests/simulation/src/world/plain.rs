@@ -18,7 +18,7 @@ use simulated_machine::chance::{below, one_in, within};
 const LIMITER: &str = "limiter";
 /// The application whose patterns change.
 const CACHE: &str = "cache";
-/// The hash of a key of [`CACHE`] repeats one byte, which is also the key's number.
+/// Each [`CACHE`] key is identified by one byte, which is repeated to form its hash.
 const FIRST_CACHE_KEY: u8 = 0xd0;
 const CACHE_KEYS: u8 = 6;
 const COUNTER: TokenHash = TokenHash([0xc0; 32]);
@@ -50,7 +50,7 @@ pub(super) fn command(node: &Node, state: &State, call: CallNumber, request: Req
     }
 }
 
-/// Stores a value with a lifetime, or changes the patterns and the quota.
+/// Returns a command that sets a value with a TTL, or changes the key patterns and quota.
 pub(super) fn any_command(node: &Node, state: &State) -> Command {
     if !one_in(4) {
         let token = TokenHash([FIRST_CACHE_KEY + below(CACHE_KEYS.into()) as u8; 32]);
@@ -74,7 +74,7 @@ pub(super) fn any_command(node: &Node, state: &State) -> Command {
     })
 }
 
-/// The leader's next step after a change of the patterns.
+/// Returns the next step of the key migration that follows a pattern change.
 pub(super) fn move_keys(state: &State, now: Timestamp, max: u64) -> Option<Command> {
     let store = state.moving_stores().next()?;
     let step = if store.plain.patterns.is_empty() {

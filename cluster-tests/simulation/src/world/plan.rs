@@ -8,7 +8,7 @@ use curfew_model::domain::Policy;
 use simulated_machine::chance::{below, magnitude, one_in, pick, within};
 use std::ops::RangeInclusive;
 
-/// Half of the longest round trip that a cluster must bear, milliseconds.
+/// Half of the longest supported round-trip time.
 const MAX_ONE_WAY_MS: u64 = 174;
 /// The default of `raft.heartbeat_ms`.
 pub(super) const HEARTBEAT_MS: u64 = 50;
@@ -16,12 +16,12 @@ pub(super) const HEARTBEAT_MS: u64 = 50;
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) founders: u8,
-    /// Each pair of hosts gets a distance from this range.
+    /// Each link's one-way latency is drawn from this range.
     pub(super) one_way_ms: RangeInclusive<u64>,
     pub(super) loses_one_in: u64,
-    /// How long a healthy disk needs for a sync.
+    /// Sync latency of a healthy disk.
     pub(super) sync_ms: u64,
-    /// The kinds of faults that this seed has.
+    /// The fault types enabled for this run.
     pub(super) faults: Vec<Fault>,
     /// A scripted fault that replaces the random ones.
     pub(super) scenario: Option<Scenario>,
@@ -57,7 +57,7 @@ impl Plan {
         let share = magnitude(2..=16);
         let mut faults: Vec<_> = (Fault::ALL.iter().copied().filter(|_| one_in(share))).collect();
         faults.extend(pick(Fault::ALL));
-        // Most rules of consensus exist for these.
+        // Favor the faults that stress consensus the most.
         let hard = [
             Fault::Partition,
             Fault::Members,
@@ -66,7 +66,7 @@ impl Plan {
         ];
         faults.extend(pick(&hard).filter(|_| !one_in(4)));
         faults.retain(|_| !is_calm && scenario.is_none());
-        // A far node is fresh only if a lease outlasts a few round trips.
+        // A distant node stays fresh only if its lease outlasts several round trips.
         let least_staleness_ms = 1_100 + 8 * farthest_ms;
         let policies = PolicyRanges::generate(least_staleness_ms);
         Self {

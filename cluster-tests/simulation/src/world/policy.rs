@@ -86,7 +86,6 @@ impl PolicyRanges {
     }
 }
 
-/// Proposes a random policy.
 pub(super) async fn change(node: Arc<Node>) {
     let policy = node.plan.policies.any_policy();
     let change = command(&node, &node.cluster.view().read(), policy);
@@ -101,8 +100,8 @@ pub(super) fn command(node: &Node, state: &State, policy: Policy) -> Command {
     })
 }
 
-/// When a session with default lifetimes must expire, according to the policy at its creation.
-/// Returns `None` if the node loaded its state later, and therefore doesn't know that policy.
+/// Returns when a session with default lifetimes must expire under the policy it was created with,
+/// or `None` if that policy predates the node's loaded state.
 pub(super) fn default_deadline_ms(state: &State, session: &Session) -> Option<u64> {
     let policy = state.policies_after(session.rev)?.next()?;
     let ttl_ms = match session.user_id {

@@ -1,4 +1,5 @@
-//! Reads at a node, in the steps of the session service: first the lease or a barrier, then the state.
+//! Simulated reads. Like the session service, they check the lease or wait for a barrier before
+//! reading the state.
 
 use super::faults::wrong_row;
 use super::invariants::checked_barrier;
@@ -34,7 +35,7 @@ pub(super) async fn read(node: Arc<Node>, session: CallNumber, is_strict: bool) 
     authenticate(&node, session, is_strict).await;
 }
 
-/// Reads a session, and returns the response that it records in the history.
+/// Reads a session, records the response in the history, and returns it.
 pub(super) async fn authenticate(node: &Node, session: CallNumber, is_strict: bool) -> Response {
     let call = notes::begin_call(
         Place::Node(node.id.into()),
@@ -101,8 +102,9 @@ fn look_up(node: &Node, call: CallNumber, number: CallNumber) -> Response {
     Response::Verdict(verdict, Some(seen(&session)))
 }
 
-/// Makes a JWT if the callers hold none of this version and this signing key. A session that expires gets
-/// none: its JWT may outlast it by some seconds, and the end of an expired session is in no feed.
+/// Issues a JWT unless one already exists for this session version and signing key. Skips
+/// short-lived sessions, because a JWT can briefly outlive its session and the feed doesn't report
+/// expirations.
 pub(super) fn mint_if_due(node: &Node, number: CallNumber, session: &Session) {
     let Some(keys) = node.keys() else { return };
     let policy = node.cluster.view().read().policy().clone();

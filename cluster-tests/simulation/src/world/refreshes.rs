@@ -1,5 +1,5 @@
-//! Clients with rotating refresh tokens, and the two rules of rotation: an honest client is never
-//! accused of reuse, and two clients cannot keep sharing a session.
+//! Clients with rotating refresh tokens. Checks that an honest client never triggers reuse
+//! detection, and that two clients can't keep sharing a session.
 //!
 //! A run is much shorter than the 10 minutes after which a token rotates. These clients therefore
 //! use an accelerated clock ([`client_ms`]), and present each token with its age on that clock.
@@ -43,7 +43,7 @@ thread_local! {
 /// A device whose tabs share one stored token and don't coordinate their refreshes.
 struct Client {
     token: Token,
-    /// Successors that are in transit, by arrival time.
+    /// Rotated tokens in transit to the client, keyed by arrival time.
     responses: BTreeMap<u64, Token>,
     /// Set once two clients share the session.
     theft: Option<Theft>,
@@ -63,7 +63,7 @@ struct Theft {
 struct Token {
     value: Arc<RefreshToken>,
     issued_ms: u64,
-    /// The number of the token's ancestors.
+    /// The number of rotations that led to this token.
     generation: u64,
 }
 
@@ -148,7 +148,7 @@ pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
     });
 }
 
-/// [`REQUEST_MAX_MS`] in simulated time, which leaves room for the two round trips of a write.
+/// Returns [`REQUEST_MAX_MS`] in simulated time, long enough for a write's two round trips.
 fn timeout_ms(plan: &Plan) -> u64 {
     300 + 5 * plan.one_way_ms.end()
 }
@@ -158,7 +158,7 @@ fn client_ms(plan: &Plan, simulated_ms: u64) -> u64 {
     simulated_ms * REQUEST_MAX_MS / timeout_ms(plan)
 }
 
-/// Starts a session that the other callers can also read, change, and revoke.
+/// Starts a session that the main workload can also read, update, and revoke.
 async fn log_in(node: Arc<Node>) {
     let session = notes::with(|notes| notes.history.calls.len());
     let new = NewSession {
@@ -176,7 +176,7 @@ async fn log_in(node: Arc<Node>) {
     }
 }
 
-/// Follows the steps of the session service. Returns `None` if the client gets no JWT.
+/// Mirrors the session service's refresh logic. Returns `None` if the client gets no JWT.
 async fn refresh(node: &Node, request: &RefreshRequest) -> Option<()> {
     let read = reads::authenticate(node, request.session, false).await;
     matches!(read, Response::Verdict(Verdict::Active, _)).then_some(())?;
@@ -217,8 +217,9 @@ async fn refresh(node: &Node, request: &RefreshRequest) -> Option<()> {
     Some(())
 }
 
-/// The history records the command as a revocation unless it is known to have accepted the token. The
-/// history checker then requires that detected reuse reaches every node, feed, and verifier.
+/// Proposes a refresh and records it as a revocation unless the token is known to have been
+/// accepted. The history checker then verifies that detected reuse reaches every node, feed, and
+/// verifier.
 async fn propose(
     node: &Node,
     request: &RefreshRequest,

@@ -13,7 +13,7 @@ pub(crate) struct Summary {
     seeds: u64,
     simulated_ms: u64,
     calls: u64,
-    /// Stands for all packets and all calls, with their times. That of several seeds is the sum.
+    /// A hash of all packets and calls, including their timing. Summed across seeds.
     pub(crate) trace: u64,
     reached: BTreeMap<String, u64>,
 }

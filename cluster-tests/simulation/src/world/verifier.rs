@@ -1,5 +1,5 @@
-//! A verifier: the real core and tracker, with a plain loop in place of the HTTP client. The loop stays with
-//! a bad node for longer than the real one, so that leases run out.
+//! A simulated verifier: the real core and tracker, driven by a simple loop instead of the HTTP
+//! client. It fails over more slowly than the real client so that leases expire.
 
 use super::api::{self, ApiRequest};
 use super::hosts::NODES;
@@ -24,7 +24,7 @@ use std::time::Duration;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(20);
-/// A JWT with less life than this may have expired by the clock of a node, milliseconds.
+/// A JWT this close to expiry may already have expired according to a node's clock.
 const YOUNG_MS: u64 = 15_000;
 
 pub(super) struct VerifierHost {
@@ -119,7 +119,7 @@ async fn ask(node: Host, request: &ApiRequest) -> Option<BytesMut> {
     timeout(REQUEST_TIMEOUT, response).await.ok()?
 }
 
-/// Asks the node that is followed, because only that is known to have the keys that it has reported.
+/// Fetches keys from the node being followed, because other nodes may not have its latest keys yet.
 async fn keep_keys(core: Arc<Core>, followed: Arc<Mutex<Host>>) {
     let mut is_due = true;
     loop {
@@ -148,7 +148,7 @@ async fn follow(core: Arc<Core>, followed: Arc<Mutex<Host>>) {
     }
 }
 
-/// Follows one node until it fails, or has renewed nothing for some time.
+/// Follows a node's feed until the stream fails or stops renewing the lease.
 async fn attend(tracker: &mut Tracker, node: Host) -> Option<()> {
     list_if_owed(tracker, node).await?;
     let position = tracker.position()?.clone();
@@ -226,7 +226,7 @@ fn feed_event(node: Host, index: u64, revocation: Option<&str>) -> FeedEvent {
     }
 }
 
-/// Reads the event without the verifier's parser, as a plain subscriber would.
+/// Records a feed event in the history, parsing it independently of the verifier.
 fn note_event(node: Host, stream: &mut usize, event: &[u8]) {
     let event = std::str::from_utf8(event).expect("an event is text");
     let field = |name| event.lines().find_map(|line| line.strip_prefix(name));

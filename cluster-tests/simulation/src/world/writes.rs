@@ -1,4 +1,4 @@
-//! Turns the requests of callers into the commands that the session service would propose.
+//! Translates client requests into the commands that the session service would propose.
 
 use super::faults::wrong_row;
 use super::invariants::{check_retention, check_start};
@@ -29,12 +29,12 @@ use simulated_machine::network::now_ms;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The application with the stored sessions and the provider.
+/// The application that owns the stored sessions and the identity provider.
 pub(super) const WEB: &str = "web";
-/// An application with users of its own, once the operator has added it.
+/// An application with separate users, which may be added during the run.
 pub(super) const SHOP: &str = "shop";
 pub(super) const BY: &str = "simulator";
-/// Users with this number or a higher one get rotating sessions.
+/// Users from this number up get rotating refresh tokens.
 pub(super) const FIRST_ROTATING_USER: u64 = 1_000;
 
 pub(super) fn provider() -> Provider {
@@ -57,7 +57,7 @@ pub(super) fn next_key(node: &Node, alg: Alg) -> SigningKeyRecord {
     tokens::make_key(&node.ring, now, state, random::bytes(), alg)
 }
 
-/// Proposes a command that the checker need not understand. Returns whether it was done.
+/// Proposes a command that the history checker doesn't model. Returns whether it was applied.
 pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
     let name = match &command {
         Command::SetPolicy(change) if change.next.is_some() => "ReplaceNextKey",
@@ -70,7 +70,7 @@ pub(super) async fn propose_other(node: &Node, command: Command) -> bool {
     matches!(response, Response::Done { .. })
 }
 
-/// Proposes the command for a request, and sometimes waits until it holds everywhere.
+/// Proposes the command for a request, and sometimes waits for cluster-wide confirmation.
 pub(super) async fn write(node: Arc<Node>, request: Request) {
     let (place, began_ms) = (Place::Node(node.id.into()), now_ms());
     let call = notes::begin_call(place, request);
@@ -164,7 +164,7 @@ pub(super) fn response(result: &Result<Done, ProposeError>) -> Response {
     }
 }
 
-/// `None` if the node lacks something that the command must name.
+/// Returns `None` if the request refers to a session, provider, or key that doesn't exist yet.
 fn command(node: &Node, call: CallNumber, request: Request) -> Option<Command> {
     let (now, state) = (node.cluster.now(), node.cluster.view().read());
     Some(match request {
@@ -285,7 +285,7 @@ fn revocation(node: &Node, state: &State, reach: Reach) -> Option<Command> {
     }))
 }
 
-/// The caller has read the key from the state of this node, which may be outdated.
+/// Builds a save from a client that read the key from this node's possibly stale state.
 fn save(state: &State, call: CallNumber, key: StoredKey) -> StoreSession {
     let newest = state.session_by_token(&key_hash(key));
     let read = newest.filter(|it| it.ended.is_none()).map(|it| it.rev);
@@ -331,7 +331,7 @@ pub(super) fn token_hash(session: CallNumber) -> TokenHash {
     TokenHash(hash)
 }
 
-/// The provider's clock is right.
+/// Converts seconds since the start of the run to a timestamp. The provider's clock has no skew.
 fn moment(second: u64) -> Timestamp {
     Timestamp(WALL_MS_AT_START + second * 1000)
 }

@@ -26,9 +26,8 @@ use std::process::{Command, Stdio};
 
 const OLD: &str = FIRST_SECRET;
 const NEW: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
-/// The issuer of a cluster whose settings name none.
+/// The default issuer.
 const ISSUER: &str = "http://127.0.0.1:7400";
-/// The ID of the attacker's node.
 const THIEF: u64 = 4;
 const KEY: &str = "login-8e03978e";
 
@@ -175,7 +174,6 @@ fn stolen_data_is_worthless_after_the_replacement() {
     facts::equal_digests(&cluster);
 }
 
-/// Restarts a node with these secrets, and waits until all nodes are fresh.
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
     cluster.terminate(node);
     cluster.give_secrets(node, secrets);
@@ -183,7 +181,7 @@ fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
     cluster.all_fresh();
 }
 
-/// An API key that may only follow the feed. It was created without an `Idempotency-Key`.
+/// Creates an API key that can only read the feed, without using an `Idempotency-Key`.
 fn feed_key(cluster: &TestCluster) -> String {
     let body = json!({"name": "verifiers", "scopes": ["revocations:read"]});
     let made = cluster
@@ -217,8 +215,7 @@ fn sidecar(cluster: &TestCluster, key: &str) -> ServiceProcess {
     )
 }
 
-/// Copies the data of node 1, and starts the copy as the only node of another cluster. It has the
-/// old secret.
+/// Starts a copy of node 1's data as a separate single-node cluster with the old secret.
 fn steal(cluster: &TestCluster) {
     cluster.terminate(1);
     copy(cluster.data_dir(1), cluster.data_dir(THIEF));
@@ -278,8 +275,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Runs the command against node 1 with the current root key, keeping the API keys. Retries while
-/// the cluster has no leader.
+/// Runs `curfew secret replace` against node 1, retrying while the cluster has no leader.
 fn replace(cluster: &TestCluster, out: &Path) -> (bool, String) {
     wait_until("the nodes answer the command", || {
         let (done, said) = replace_once(cluster, out);
@@ -309,7 +305,7 @@ fn replace_once(cluster: &TestCluster, out: &Path) -> (bool, String) {
         .env("CURFEW_API_KEY", cluster.root_key()))
 }
 
-/// Runs a command to its end. Returns whether it succeeded, and what it printed.
+/// Runs a command and returns whether it succeeded, along with its output.
 fn run(command: &mut Command) -> (bool, String) {
     command
         .stdin(Stdio::null())
@@ -328,7 +324,6 @@ fn run(command: &mut Command) -> (bool, String) {
     )
 }
 
-/// No node accepts one of these credentials, or the old root key.
 #[track_caller]
 fn refused_everywhere(cluster: &TestCluster, old_root_key: &str, credentials: &[&Value]) {
     let (client, thief) = (
@@ -366,8 +361,7 @@ fn accepted_everywhere(cluster: &TestCluster, session: &StartedSession) {
     });
 }
 
-/// Waits until no node has a log entry from before the replacement, although the settings keep many
-/// entries.
+/// Waits until every node has purged its log up to `index`, despite the retention setting.
 #[track_caller]
 #[expect(
     clippy::cast_precision_loss,

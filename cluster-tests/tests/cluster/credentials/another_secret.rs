@@ -118,7 +118,6 @@ fn secret_changes_without_a_refused_request() {
     facts::check_final_state(&cluster);
 }
 
-/// Restarts a node with these secrets, and waits until all nodes are fresh.
 fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
     cluster.terminate(node);
     cluster.give_secrets(node, secrets);
@@ -126,8 +125,6 @@ fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
     cluster.all_fresh();
 }
 
-/// Every running node accepts the session's first JWT, whichever key signed it and whichever secret
-/// wraps that key now.
 #[track_caller]
 fn refreshed(cluster: &TestCluster, client: &RecordingClient, session: &StartedSession) {
     cluster
@@ -136,8 +133,7 @@ fn refreshed(cluster: &TestCluster, client: &RecordingClient, session: &StartedS
         .for_each(|node| accepted(client, node, session));
 }
 
-/// Waits until a node accepts the session's first JWT. Only a final refusal is a failure; a 503 is
-/// not.
+/// Waits until `node` accepts the session's original JWT. Retries on 503 and panics on a rejection.
 #[track_caller]
 fn accepted(client: &RecordingClient, node: u64, session: &StartedSession) {
     wait_until(
@@ -212,7 +208,7 @@ fn wrong_secret_is_refused_with_its_reason() {
     facts::check_final_state(&cluster);
 }
 
-/// The detail of a condition of `/readyz?verbose` that does not hold.
+/// Returns the detail of the named `/readyz?verbose` condition if it is failing.
 fn condition(body: &Value, name: &str) -> Option<String> {
     let conditions = body["conditions"].as_array()?;
     let found = conditions

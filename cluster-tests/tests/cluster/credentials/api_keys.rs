@@ -80,7 +80,7 @@ impl ApiKeyCluster {
             .done("a revocation of a key");
     }
 
-    /// Waits until each of these nodes answers a request with this key by this status.
+    /// Waits until each of `nodes` responds with `status` to a request that uses `key`.
     #[track_caller]
     fn all_say(&self, nodes: &[u64], key: &IssuedApiKey, status: u16) {
         let client = self.cluster.client("holder").with_key(&key.secret);
@@ -217,7 +217,7 @@ fn revoked_behind_the_back_of_a_node(scenario: &ApiKeyCluster) -> IssuedApiKey {
     key
 }
 
-/// How often the test tries. A follower lags behind the leader for less than a millisecond only.
+/// Follower lag is under a millisecond, so it takes many attempts to hit the window.
 const TRIES: u64 = 60;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Signing keys, API keys and the cluster secret change while the cluster serves.
+//! Tests that change signing keys, API keys, and the cluster secret on a live cluster.
 
 mod after_a_theft;
 mod another_secret;

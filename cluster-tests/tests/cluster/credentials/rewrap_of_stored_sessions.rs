@@ -26,7 +26,7 @@ const EARLIER: u64 = 20;
 
 #[test]
 fn rewrap_is_complete_or_says_why_not() {
-    // The imports keep the processors as busy as a browser does.
+    // Use long timeouts because the imports saturate the CPUs.
     let plan = ClusterPlan::new("rewrap_of_stored_sessions", 3)
         .settings(cluster_tests::cluster::LONG_TIMEOUT_SETTINGS);
     let cluster = TestCluster::planned(plan.redis(&["user_id"]));
@@ -138,7 +138,7 @@ fn restart(cluster: &TestCluster, node: u64, secrets: &[&str]) {
     cluster.all_fresh();
 }
 
-/// Asks again while the cluster has no leader, as the error says.
+/// Requests a rewrap, retrying while the cluster has no leader.
 fn rewrap(cluster: &TestCluster, node: u64) -> Value {
     let client = cluster.client("rewrap");
     wait_until("a rewrap", || {

@@ -24,7 +24,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How many JWTs of the new signer the test must see before it ends.
+/// The test runs until the new key has signed this many JWTs.
 const SEEN_AFTER: u64 = 30;
 
 #[test]
@@ -67,7 +67,7 @@ fn rotation_refuses_nobody() {
                 .map(|(_, count)| count)
                 .sum()
         };
-        // Three leaders die before the rotation, and one at about the time of it.
+        // Kill three leaders before the rotation and one around the time it happens.
         for round in 1..=4 {
             let leader = cluster.wait_leader();
             let before = count(false) + count(true);
@@ -143,16 +143,14 @@ fn keys_of(cluster: &TestCluster, node: u64) -> Vec<Value> {
     answer.body["keys"].as_array().expect("keys").clone()
 }
 
-/// What a client needs to check a JWT: the nodes, the verifier that fetched the keys once, and the
-/// feed for the other verifier.
+/// The state that clients share to check JWTs.
 struct JwtChecks<'a> {
     cluster: &'a TestCluster,
     beginning: &'a JwksVerifier,
     follower: &'a FeedSubscriber,
 }
 
-/// The verifier that follows the feed: its keys, and how many `keys` events there were when it
-/// fetched them.
+/// A verifier that refetches the JWKS after each `keys` event on the feed.
 #[derive(Default)]
 struct Following {
     verifier: JwksVerifier,
@@ -179,8 +177,7 @@ impl Following {
     }
 }
 
-/// The loop of one client. It starts one session after the other, and each time checks the JWTs of
-/// the new and of the previous session.
+/// Starts sessions in a loop, checking both the new and the previous JWT each time.
 fn go_on(
     client: &RecordingClient,
     witness: &JwtChecks<'_>,
@@ -198,7 +195,7 @@ fn go_on(
         if let WriteOutcome::Done(session) = client.start(node, &format!("user-{number}")) {
             evaluate(client, witness, &mut following, &session);
             *lock(seen).entry(kid_of(&session.jwt)).or_default() += 1;
-            // An older JWT must be as good as the newest.
+            // The previous JWT must still be valid.
             if let Some(before) = last.replace(session) {
                 evaluate(client, witness, &mut following, &before);
             }
@@ -207,8 +204,7 @@ fn go_on(
     }
 }
 
-/// Fails if a node or a verifier refuses this healthy JWT. A 503 or a missing response is no
-/// refusal.
+/// Panics if a node or verifier rejects the session's JWT. An unavailable node is tolerated.
 fn evaluate(
     client: &RecordingClient,
     witness: &JwtChecks<'_>,

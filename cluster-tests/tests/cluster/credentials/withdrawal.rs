@@ -79,7 +79,7 @@ fn withdrawal_refuses_the_jwts_of_one_key() {
         },
     );
 
-    // A verifier that fetches the keys as soon as it hears of the change gets the new ones.
+    // A verifier that fetches the JWKS right after the event gets the new keys.
     let verifier = JwksVerifier::from_jwks(
         &client
             .ask(asked, "GET", "/.well-known/jwks.json", None)

@@ -31,7 +31,7 @@ fn archiving_cluster(name: &str) -> (TestCluster, String) {
     (cluster, destination)
 }
 
-/// The index that the newest segment reaches, and the node that wrote it.
+/// Returns the last index of the newest segment and the node that wrote it.
 fn newest_segment(destination: &str) -> Option<(u64, u64)> {
     let archive = fs::read_dir(Path::new(destination).join("changes"))
         .ok()?
@@ -52,7 +52,7 @@ fn newest_segment(destination: &str) -> Option<(u64, u64)> {
     segments.max()
 }
 
-/// Waits until the archive reaches an index at which the node was observed, and compares digests.
+/// Waits for the archive to catch up with `node`, then compares their digests.
 fn assert_archive_matches(cluster: &TestCluster, destination: &str, node: u64) {
     let mut observed = Vec::new();
     wait_until("the archive has caught up", || {

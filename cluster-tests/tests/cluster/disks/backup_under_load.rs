@@ -16,7 +16,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Runs `curfew backup`. Returns what it printed.
+/// Runs `curfew backup` and returns its output.
 fn backup(cluster: &TestCluster, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new(binary::with_faults());
     command
@@ -53,7 +53,7 @@ fn save(cluster: &TestCluster, node: u64, file: &Path) -> Result<String, String>
     )
 }
 
-/// What `curfew backup check` says about a file.
+/// Returns the JSON report from `curfew backup check`.
 fn check(cluster: &TestCluster, file: &Path) -> Value {
     let said = backup(
         cluster,

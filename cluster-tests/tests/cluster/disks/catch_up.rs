@@ -7,7 +7,7 @@ use cluster_tests::proxy::LinkState;
 use serde_json::json;
 use std::fs;
 
-/// At 160 kbit/s, the test's data takes longer than the timeouts for entries and for snapshots.
+/// At 160 kbit/s, sending the test data outlasts the append and snapshot timeouts.
 const SLOW_LINK: LinkState = LinkState::ThrottleUp(20);
 
 #[test]

@@ -72,8 +72,8 @@ fn damaged_or_foreign_directory_stops_the_node() {
 
 type InflictDamage = fn(&Path);
 
-/// The name of the damage, whether the node notices it only after sled has changed its own files,
-/// and a function that does the damage.
+/// Each case has a name, whether sled may modify its own files before the node detects the damage,
+/// and a function that applies the damage.
 const DAMAGES: &[(&str, bool, InflictDamage)] = &[
     ("somebody else's directory", false, |data| {
         std::fs::remove_dir_all(data).expect("a copy can be removed");
@@ -100,8 +100,7 @@ const DAMAGES: &[(&str, bool, InflictDamage)] = &[
     }),
     ("a lost log", false, |data| {
         std::fs::remove_dir_all(data.join("log")).expect("a copy can be changed");
-        // The tables alone reach as far as the marker. Remove them too, so that something is
-        // missing.
+        // The tables alone would satisfy the marker check, so remove them too.
         std::fs::remove_dir_all(data.join("tables")).expect("a copy can be changed");
     }),
     ("a log cut short", true, |data| {
@@ -109,7 +108,7 @@ const DAMAGES: &[(&str, bool, InflictDamage)] = &[
     }),
 ];
 
-/// Runs the node on `data` and expects it to end with one error.
+/// Starts a node on `data_dir` and asserts that it exits with exactly one error.
 #[track_caller]
 fn refuses(settings: &Path, data: &Path, what: &str) {
     let mut command = Command::new(binary::with_faults());
@@ -160,7 +159,7 @@ fn flip(file: &Path, at: f64) {
     std::fs::write(file, bytes).expect("a copy can be written");
 }
 
-/// Cuts the file to half of what was written. Zero bytes at its end do not count as written.
+/// Truncates the file to half of its length, not counting trailing zeros.
 fn cut(file: &Path) {
     let mut bytes = std::fs::read(file).expect("the copy is there");
     let written = bytes
@@ -189,7 +188,7 @@ fn copy_all(from: &Path, to: &Path) {
     }
 }
 
-/// Reads every file below `folder`, except the lock. The keys are their paths.
+/// Reads every file under `dir` except the lock, keyed by relative path.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     let mut folders = vec![folder.to_owned()];

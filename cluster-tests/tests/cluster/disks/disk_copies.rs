@@ -111,7 +111,8 @@ fn no_copied_disk_revives_a_session() {
     });
 }
 
-/// With this disk, the node is the only voter, so it elects itself before the others can reject it.
+/// The old disk lists the node as the only voter, so it elects itself before the others can reject
+/// it.
 #[test]
 fn node_with_a_disk_from_before_the_cluster_grew_stops_serving() {
     let cluster = TestCluster::formed_as(ClusterPlan::new("disk_of_sole_voter", 1).spares(2));
@@ -192,7 +193,7 @@ pub(super) fn serves_not(
             .is_active()
 }
 
-/// Waits until a node is not ready and says why.
+/// Waits until `/readyz` fails with `reason`.
 #[track_caller]
 pub(super) fn is_refused(cluster: &TestCluster, node: u64, why: &str) {
     wait_until(&format!("node {node} says: {why}"), || {
@@ -205,7 +206,7 @@ pub(super) fn is_refused(cluster: &TestCluster, node: u64, why: &str) {
     });
 }
 
-/// Waits until the disks of the other nodes hold the last start of a node.
+/// Waits until the other nodes have persisted the latest startup of `node`.
 #[track_caller]
 fn is_known(cluster: &TestCluster, node: u64) {
     let history = |of: u64| -> Option<Value> {

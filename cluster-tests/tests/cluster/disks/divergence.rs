@@ -87,7 +87,7 @@ fn disputed_leader_sends_no_snapshot() {
     });
     assert!(!has_logged("sending a snapshot"));
 
-    // Restarting without the opponent must not let the wrong state spread.
+    // Restarting without the disputing node must not let the corrupt state spread.
     wait_for("the dispute is durable", || {
         history(&cluster, 1).contains("disputed_by").then_some(())
     });

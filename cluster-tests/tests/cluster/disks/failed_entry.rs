@@ -32,21 +32,20 @@ use std::time::Duration;
 
 const PAGE: &str = include_str!("../../../../docs/run/failed-entry.md");
 const REFERENCE: &str = include_str!("../../../../docs/reference/command-line.md");
-/// The index in the examples of the page.
+/// The log index used in the runbook's examples.
 const PAGE_INDEX: &str = "4711";
 const PANIC: &str = "CURFEW_FAULT_PANIC";
 
-/// The line of the page that begins like this.
 fn page_line(start: &str) -> &'static str {
     let mut lines = PAGE.lines().map(str::trim);
     let line = lines.find(|line| line.starts_with(start));
     line.unwrap_or_else(|| panic!("the page has no line with {start:?}"))
 }
 
-/// A cluster whose program has a bug.
+/// A cluster with an injected bug.
 struct Scenario {
     cluster: TestCluster,
-    /// The variable of the fault, and the kind of command.
+    /// The fault's environment variable and the command type that triggers it.
     fault: (&'static str, &'static str),
 }
 
@@ -71,7 +70,7 @@ impl Scenario {
         self.cluster.all_fresh()
     }
 
-    /// Waits until the node has ended. Returns its last log line, and the index in it.
+    /// Waits for the node to exit. Returns its last log line and the index of the failed entry.
     #[track_caller]
     fn last_line(&self, node: u64, exit_code: i32) -> (String, u64) {
         let status = self.cluster.exit(node);
@@ -83,7 +82,7 @@ impl Scenario {
         (line.to_owned(), index.unwrap_or_else(|| panic!("{log}")))
     }
 
-    /// Starts the documented command on a node's machine and enters `answer` at the prompt.
+    /// Starts the runbook's recovery command for `node` and enters `input` at the prompt.
     fn start_recovery(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> Child {
         let (index, data_dir) = (index.to_string(), self.cluster.data_dir(node));
         let words = page_line("curfew recover quorum").split(' ').skip(1);
@@ -99,12 +98,12 @@ impl Scenario {
             .env(self.fault.0, self.fault.1)
             .stdin(Stdio::piped());
         let mut child = binary::start(&mut command).expect("the command can be run");
-        // A command that refuses does not read.
+        // The command may exit without reading its input.
         let _ = (child.stdin.take().expect("a pipe")).write_all(answer.as_bytes());
         child
     }
 
-    /// Returns whether the command succeeded, and what it printed.
+    /// Returns whether the command succeeded, along with its output.
     fn recover(&self, node: u64, index: u64, answer: &str, more: &[&str]) -> (bool, String) {
         let child = self.start_recovery(node, index, answer, more);
         let output = child.wait_with_output().expect("it is our child");
@@ -120,7 +119,7 @@ impl Scenario {
         assert!(!self.cluster.data_dir(node).join("before-recovery").exists());
     }
 
-    /// Whether the node accepts the token and the first JWT of the session.
+    /// Returns whether `node` accepts the session's token and its original JWT.
     fn accepts(&self, node: u64, session: &StartedSession) -> [bool; 2] {
         let client = self.cluster.client("reader");
         [
@@ -130,7 +129,7 @@ impl Scenario {
         .map(|outcome| outcome.is_active())
     }
 
-    /// Creates an API key. Returns its id and its secret.
+    /// Creates an API key and returns its ID and secret.
     fn create_key(&self, node: u64) -> (String, String) {
         let body = json!({"name": "billing", "scopes": ["sessions:read"]});
         let client = self.cluster.client("keys");
@@ -152,7 +151,7 @@ fn cluster_goes_on_without_a_failing_task() {
     let expiring = client.start_with(node, "eve", json!({"ttl_seconds": 1}));
     let expiring = expiring.done("a short session");
 
-    // The leader commits the entry, so it is the first to end. The others may not learn of the commit.
+    // The leader commits the entry, so it crashes first. The followers may not learn of the commit.
     let (line, index) = scenario.last_line(node, 1);
     let expected = page_line("curfew: log entry").replace(PAGE_INDEX, &index.to_string());
     assert_eq!(line, expected);
@@ -198,7 +197,7 @@ fn cluster_goes_on_without_a_failing_task() {
         assert_eq!(scenario.accepts(node, &revoked), [false; 2]);
         assert_eq!(scenario.accepts(node, &expiring), [false; 2]);
     }
-    // The leader writes these endings after those of the expired sessions, in the same round.
+    // The leader writes these tombstones after expiring sessions, in the same maintenance round.
     client.start_with_retry(4, "joe");
     let ended = client.revoke_user(4, "joe", None).done("a revocation");
     cluster.applied(node, ended.index);
@@ -425,7 +424,8 @@ fn disabled_tasks_write_nothing() {
     cluster.start_all();
     cluster.all_fresh();
 
-    // Work for the tasks: a used API key and session, an expiry, a wide revocation, and its audit record.
+    // Give each task work to do: key and session activity, an expiry, a user revocation, and its
+    // audit record.
     let client = cluster.client("test");
     let idle = client.start_with(1, "ada", json!({"idle_timeout_seconds": 2}));
     let idle = idle.done("a login");

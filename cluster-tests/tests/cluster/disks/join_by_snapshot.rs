@@ -91,7 +91,7 @@ fn snapshot_is_sent_again_after_a_silent_loss() {
     cluster.set_link(1, 2, LinkState::CutFirstAbove(50_000));
     cluster.start(2);
     cluster_tests::facts::add_member(&cluster, 1, 2);
-    // Only a large snapshot may take as long as the full deadline.
+    // A small snapshot must be retried well before the full deadline.
     cluster_tests::facts::wait_until_within("the second try", DEADLINE / 2, || {
         let log = cluster.log(1);
         (log.matches("sending a snapshot").count() > 1)

@@ -19,7 +19,7 @@ use cluster_tests::facts::{self, wait_until};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Command, Stdio};
 
-/// Starts `curfew recover quorum` on the machine of a node.
+/// Starts `curfew recover quorum` for `node`.
 fn begin_recovery(cluster: &TestCluster, node: u64, arguments: &[&str]) -> Child {
     let mut command = Command::new(binary::with_faults());
     command
@@ -35,7 +35,7 @@ fn begin_recovery(cluster: &TestCluster, node: u64, arguments: &[&str]) -> Child
     binary::start(&mut command).expect("the command can be run")
 }
 
-/// Waits for the end of a command. Returns whether it succeeded, and what it printed.
+/// Returns whether the command succeeded, along with its output.
 fn end(command: Child) -> (bool, String) {
     let output = command.wait_with_output().expect("it is our child");
     (
@@ -52,8 +52,7 @@ fn recover(cluster: &TestCluster, node: u64, arguments: &[&str]) -> (bool, Strin
     end(begin_recovery(cluster, node, arguments))
 }
 
-/// Makes a backup through a node that reaches no majority. Returns what `curfew backup check` says
-/// about the backup.
+/// Backs up `node` and returns the output of `curfew backup check`.
 fn back_up(cluster: &TestCluster, node: u64) -> String {
     let file = cluster.data_dir(node).with_extension("backup");
     let run = |arguments: &[&str]| {
@@ -115,7 +114,7 @@ fn survivor_goes_on_alone() {
     cluster.start(survivor);
     cluster.all_fresh();
     sessions.push(client.start_with_retry(survivor, "eve"));
-    // A killed follower may not have written the entry yet, which a majority already has.
+    // Shut down gracefully, because a follower may not have persisted the committed entry yet.
     cluster.terminate(survivor);
     asking
         .stdin

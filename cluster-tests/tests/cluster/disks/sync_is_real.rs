@@ -1,9 +1,8 @@
 //! G1: no write is acknowledged before it is synced to disk.
 //!
-//! 1. A client writes to three nodes. At each acknowledgement, the count of syncs has risen on a
-//!    majority.
-//! 2. One node runs under `strace`, which makes each sync take half a second. No acknowledgement
-//!    comes sooner. (Skipped where `strace` does not work.)
+//! 1. By the time a write is acknowledged, the sync counter has increased on a majority.
+//! 2. `strace` delays each sync by half a second, and no acknowledgment arrives sooner. This test
+//!    is skipped if `strace` is unavailable.
 
 use cluster_tests::binary;
 use cluster_tests::client::WriteOutcome;
@@ -91,7 +90,7 @@ fn an_acknowledgement_waits_for_the_disk() {
 }
 
 fn is_traced(status: &Path) -> bool {
-    // A thread that has just ended needs no tracer.
+    // Ignore a thread that has just exited.
     std::fs::read_to_string(status).map_or(true, |it| {
         it.lines()
             .any(|it| it.starts_with("TracerPid:") && !it.ends_with("\t0"))

@@ -1,13 +1,12 @@
 //! G8: a subscriber that stops reading loses nothing, and delays no other subscriber.
 //!
-//! 1. Six subscribers follow the feed, some on one node and some on the others. A seventh opens a
-//!    stream on that node, and stops reading after the first event.
-//! 2. Sessions end until the socket of the stalled subscriber is full, and the node's ring buffer
-//!    has dropped events that this subscriber still needs. (The ring buffer is short in this test.)
-//!    The node counts these events.
-//! 3. Meanwhile each of the others gets everything, in order.
-//! 4. The stalled subscriber reads on, and gets everything too, in order and once. (A `resync`
-//!    would be correct as well. The subscriber would then fetch the list.)
+//! 1. Six subscribers follow the feed. A seventh shares a node with some of them and stops reading
+//!    after the first event.
+//! 2. Sessions are revoked until the stalled subscriber's socket is full and the node's ring buffer
+//!    drops events that it still needs.
+//! 3. Meanwhile, the other subscribers receive every event in order.
+//! 4. The stalled subscriber resumes and receives every event exactly once, in order. A `resync` is
+//!    also acceptable.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::load::mill;
@@ -16,15 +15,13 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A ring buffer that is soon full.
 const SHORT_RING: &str = "[feed]\nsubscriber_queue_max = 32\n";
-/// How many revocations are made between two looks at the lag.
+/// The number of revocations between lag checks.
 const AT_A_TIME: u64 = 500;
-/// The lag, in entries, at which the subscriber counts as stalled. It is more than the ring buffer
-/// holds, so the events cannot just be under way.
+/// The lag, in entries, at which the subscriber counts as stalled. It exceeds the ring buffer's
+/// capacity, so in-flight events cannot account for it.
 const LAG: f64 = 300.0;
-/// The test fails after this many revocations. A kernel can buffer a few megabytes, and a
-/// revocation has about 450 bytes.
+/// Enough to fill a socket buffer of a few megabytes, at about 450 bytes per revocation.
 const MOST: usize = 30_000;
 const WORKERS: u64 = 48;
 

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use test_support::DEADLINE;
 
-/// As many as a debug build makes in half a minute on two cores.
+/// Takes about 30 seconds in a debug build on two cores.
 const REVOCATIONS: u64 = 12_000;
 const LEADER_KILLS: u64 = 3;
 const WORKERS: u64 = 96;
@@ -116,7 +116,7 @@ fn wait_for(so_far: &AtomicU64, wanted: u64) {
     });
 }
 
-/// The sessions whose ending the subscriber got. Fails when it got one twice.
+/// Returns the revoked session IDs, and panics on a duplicate.
 #[track_caller]
 fn sessions_once(received: &[ReceivedEvent]) -> BTreeSet<String> {
     let mut sessions = BTreeSet::new();

@@ -14,7 +14,7 @@ const WRITE: &str = "sessions:write";
 const REVOKE: &str = "sessions:revoke";
 const IMPORT: &str = "admin:write";
 
-/// A new API key, which is all that its holder presents.
+/// A caller that authenticates with a newly created API key.
 struct KeyHolder {
     caller: Caller,
     name: String,
@@ -22,7 +22,7 @@ struct KeyHolder {
 }
 
 impl KeyHolder {
-    /// A key of the shop. For the console and the import, a key of an operator.
+    /// Creates a key for the shop, or an operator key for the console and imports.
     #[track_caller]
     fn new(stage: &Stage, way: Way, scopes: &[&str]) -> Self {
         let name = format!("key-of-{}", new_user());
@@ -46,7 +46,7 @@ impl KeyHolder {
         Self { caller, name, id }
     }
 
-    /// A key with all scopes that a way uses, but one.
+    /// Creates a key with every scope that the entry point uses except `scope`.
     #[track_caller]
     fn lacking(stage: &Stage, way: Way, scope: &str) -> Self {
         let mut scopes = vec![READ, WRITE, REVOKE];
@@ -56,7 +56,7 @@ impl KeyHolder {
     }
 }
 
-/// The scope with which a way ends sessions, or replaces their values.
+/// Returns the scope that a write requires: `IMPORT` for imports, and `default` otherwise.
 fn scope_for(way: Way, usual: &'static str) -> &'static str {
     if way == Way::Import { IMPORT } else { usual }
 }
@@ -176,7 +176,7 @@ pub(super) fn limits(cells: &Cells) {
             assert!(answer.is_no(&DATA_MAX_BYTES.to_string()), "{answer:?}");
             assert_eq!(via.saved(first), 0);
         }
-        // Each way that starts sessions pushes out those of each other one.
+        // A new session evicts the previous one, whichever entry points created them.
         let mut older = first.clone();
         for origin in [
             Way::Http.into(),
@@ -216,7 +216,7 @@ pub(super) fn limits(cells: &Cells) {
                 via.import(json!({"sessions": [session]})).expect(200);
             }
             Way::Console => {
-                // The consoles of an operator do not count as the sessions of a user.
+                // Console sessions don't count toward the per-user limit.
                 sign_in(&stage.cluster, stage.cluster.root_key()).expect("a second console");
                 return via.accepts(&older);
             }
@@ -287,7 +287,7 @@ pub(super) fn audit(cells: &Cells) {
             return;
         }
         let (scope, ends) = (scope_for(way, REVOKE), KeyHolder::lacking(&stage, way, ""));
-        // Devices take no API key, so they refuse none.
+        // The device routes use no API key, so there is no rejection to audit.
         if way != Way::Devices {
             let refused = KeyHolder::lacking(&stage, way, scope);
             assert_lacks(&via.with(&refused.caller).try_end(login), scope);

@@ -9,14 +9,14 @@ use cluster_tests::stored::login_value;
 use curfew_verifier::Verifier;
 use serde_json::{Value, json};
 
-/// What the feed shows in place of the user of another application.
+/// The feed substitutes this for the user IDs of other applications.
 const PLACEHOLDER: &str = "(another application)";
 const REASON: &str = "banned from the forum";
 
-/// One user id in both applications.
+/// Sessions that share a user ID across both applications.
 struct Namesakes {
     in_shop: Login,
-    /// The way under test ends the first, a revocation of the user the second.
+    /// The entry point under test revokes the first session; revoking the user covers the second.
     in_forum: [Login; 2],
 }
 
@@ -99,10 +99,10 @@ fn revocation_of<'a>(heard: &'a Value, login: &Login) -> Option<&'a Value> {
     }
 }
 
-/// The forum tries all that a way offers on a session of the shop.
+/// Asserts that no operation of the entry point lets the forum access a shop session.
 fn reaches_nothing(forum: Via<'_>, of_shop: &Login) {
     if forum.way == Way::Console {
-        // A console is an operator's, and reaches all applications. No application can open one.
+        // The console can access every application, but only operators can sign in to it.
         assert_eq!(
             sign_in(forum.cluster, &forum.caller.key),
             Err("403 insufficient_scope".to_owned())

@@ -8,14 +8,14 @@ use std::thread;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cell {
     Runs,
-    /// With the reason.
+    /// The cell is skipped for the given reason.
     NotApplicable(&'static str),
 }
 
-/// What the cells work on. A way can have several cases.
+/// Test cases, each paired with its entry point. An entry point can have several cases.
 pub(super) type Cases<T> = Vec<(Way, T)>;
 
-/// The cells of one row that run.
+/// The applicable cells of one row.
 pub(super) struct Cells {
     row: &'static str,
     ways: BTreeSet<Way>,
@@ -41,7 +41,7 @@ impl Cells {
         println!("{row} holds for {:?}", cells.ways);
     }
 
-    /// Makes a case for each way, and for each origin of the sessions that the way reaches.
+    /// Builds one case for each combination of entry point and session origin.
     #[track_caller]
     pub(super) fn prepare<T: Send>(&self, make: impl Fn(Way, Origin) -> T + Sync) -> Cases<T> {
         let ways = self.ways.iter();
@@ -49,7 +49,7 @@ impl Cells {
         self.step(&origins.collect(), |way, origin| make(way, *origin))
     }
 
-    /// Takes all cases one step further, each in a thread. Fails if any of them does.
+    /// Runs `step` on every case in its own thread, and panics if any thread does.
     #[track_caller]
     pub(super) fn step<T: Sync, U: Send>(
         &self,
@@ -85,7 +85,7 @@ impl Cells {
             .collect()
     }
 
-    /// A step that asserts the claim of the row.
+    /// Like [`Self::step`], but also marks the cells as checked.
     #[track_caller]
     pub(super) fn check<T: Sync>(&self, cases: &Cases<T>, check: impl Fn(Way, &T) + Sync) {
         let checked = self.step(cases, check);

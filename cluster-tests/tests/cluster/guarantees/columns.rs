@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 const API: &str = "node/http/src";
 
-/// The names in the product that a column stands for. A path with a slash at its end is a folder.
+/// Returns the listeners, access types, and source paths that a column covers. A trailing slash
+/// marks a directory.
 fn covered_by(way: Way) -> &'static [&'static str] {
     match way {
         Way::Http => &[
@@ -45,11 +46,11 @@ fn covered_by(way: Way) -> &'static [&'static str] {
     }
 }
 
-/// What gives a caller no session.
+/// Items that give callers no access to sessions.
 const NO_WAY_IN: &[&str] = &[
     // Only nodes connect here.
     "[peer]",
-    // It shows only addresses.
+    // Exposes only addresses.
     "[sentinel]",
     // Public keys, health and metrics.
     "RouteAccess::Open",
@@ -58,11 +59,11 @@ const NO_WAY_IN: &[&str] = &[
     "routes/checkup.rs",
     "routes/health.rs",
     "routes/openapi/",
-    // What all routes share.
+    // Code shared by all routes.
     "listeners.rs",
     "request/",
     "routes/table.rs",
-    // Operators manage the cluster here. The rows use these routes.
+    // Cluster administration routes, which the rows themselves use.
     "routes/admin/api_keys.rs",
     "routes/admin/applications.rs",
     "routes/admin/backup.rs",
@@ -80,19 +81,18 @@ const NO_WAY_IN: &[&str] = &[
     "routes/admin/webhooks.rs",
 ];
 
-/// The modules of the service that give no access to a session.
+/// Service modules that give no access to sessions.
 const NO_SESSIONS: &[&str] = &["actors", "error", "json", "outbound", "sessions::versions"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// A file of the repository.
 pub(super) fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The sections of the settings that have an address to listen on.
+/// Returns the settings sections that have a `listen` address.
 fn listeners(settings: &str) -> Vec<String> {
     let (mut section, mut found) = ("", Vec::new());
     for line in settings.lines() {
@@ -117,7 +117,7 @@ fn variants(source: &str, name: &str) -> Vec<String> {
         .collect()
 }
 
-/// The files in a folder of the API that call the service, or import from it.
+/// Returns the files under `dir` that call or import the session service.
 fn users_of_the_service(folder: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(root().join(API).join(folder)).expect("a folder") {
@@ -162,7 +162,7 @@ fn every_way_in_has_a_column() {
         .iter()
         .filter(|name| !known.iter().any(|it| covers(it, name)));
     let new: Vec<_> = new.collect();
-    // This also shows that each of the searches above still finds something.
+    // This also catches a search above that no longer finds anything.
     let gone = known
         .iter()
         .filter(|it| !found.iter().any(|name| covers(it, name)));

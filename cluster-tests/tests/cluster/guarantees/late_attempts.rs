@@ -1,4 +1,4 @@
-//! Histories of the row G7 in which a follower sends a write to the leader twice.
+//! G7 scenarios in which a follower forwards a write to the leader twice.
 
 use super::stage::{Stage, admin};
 use super::ways::{Answer, Way};
@@ -8,7 +8,8 @@ use serde_json::json;
 
 const LATE_ATTEMPTS: &str = "curfew_raft_late_attempts_total";
 
-/// The first attempt hangs, and the second is refused. Then the cause goes, and the first one arrives.
+/// The first attempt is delayed, and the retry hits the session limit. The first attempt must not
+/// be applied when it arrives, even though the user is below the limit by then.
 pub(super) fn refused_start_does_not_happen_later(stage: &Stage) {
     let limit = |max: Option<u64>| {
         let policy = max.map_or(
@@ -46,7 +47,8 @@ pub(super) fn refused_start_does_not_happen_later(stage: &Stage) {
     limit(None);
 }
 
-/// The first attempt ends a session, and its response hangs. The caller gets the outcome of that attempt.
+/// The first attempt revokes a session, but its response is lost. The retry must return the same
+/// outcome.
 pub(super) fn lost_response_keeps_the_first_outcome(stage: &Stage) {
     let (leader, follower) = stage.roles();
     let (login, before) = (

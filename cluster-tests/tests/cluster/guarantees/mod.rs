@@ -1,8 +1,8 @@
 //! The guarantee matrix: every entry point must uphold every guarantee and every cross-feature
 //! rule.
 //!
-//! Each row is one test with one cluster, and each column is a [`Way`]. A cell either runs or
-//! explains why it does not apply. See README.md for the table.
+//! Each row is one test with one cluster, and each column is an [`EntryPoint`]. A cell either runs
+//! or explains why it does not apply. See README.md for the table.
 //!
 //! - To add a row, add a line below. A new column compiles only when every row has a cell for it.
 //! - A row fails if it checks nothing in a cell that should run ([`cells`]).
@@ -37,12 +37,12 @@ const NO_JWT: Cell = NotApplicable("Devices and the console take a session token
 
 struct Row {
     name: &'static str,
-    /// What each cell of the row shows.
+    /// The property that this row verifies.
     claim: &'static str,
     cell: fn(Way) -> Cell,
 }
 
-/// Makes a test of each row. The cells are in the order of [`Way::ALL`].
+/// Generates one test per row. Cells follow the order of [`EntryPoint::ALL`].
 macro_rules! table {
     ($( $test:ident => $run:path, $name:literal $claim:literal
         [$http:ident $redis:ident $forward_auth:ident $oauth:ident $devices:ident $console:ident $import:ident
@@ -128,7 +128,7 @@ table! {
         [Runs Runs Runs Runs Runs Runs Runs Runs]
 }
 
-/// The table in Markdown, then the reasons of the cells that do not apply, then the claims.
+/// Renders the matrix, its footnotes, and the claims as Markdown.
 fn markdown() -> String {
     let line = |cells: Vec<String>| format!("| {} |\n", cells.join(" | "));
     let mut text = format!(
@@ -164,7 +164,7 @@ fn markdown() -> String {
 #[test]
 fn documents_have_the_table() {
     let table = markdown();
-    // The test runner would hide what `println!` prints.
+    // Write to stderr directly, because the test runner captures `println!`.
     writeln!(std::io::stderr(), "\n{table}").expect("standard error is open");
     assert!(
         columns::read("cluster-tests/tests/cluster/guarantees/README.md")

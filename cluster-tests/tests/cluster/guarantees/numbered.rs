@@ -1,4 +1,4 @@
-//! The rows of the guarantees. G7 is in `outcomes.rs`.
+//! The rows for G1 to G10, except G7, which is in `outcomes.rs`.
 
 use super::cells::{Cases, Cells};
 use super::provider;
@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NODES: [u64; 3] = [1, 2, 3];
-/// A `max_staleness_ms` under which a node that lags stays fresh for a whole row.
+/// Long enough that a lagging node stays fresh for an entire test.
 const STAYS_FRESH_MS: u64 = 60_000;
 
 pub(super) fn durable(cells: &Cells) {
@@ -65,7 +65,7 @@ pub(super) fn strict(cells: &Cells) {
     cells.check(&cases, |way, login| stage.via(way, behind).refuses(login));
 }
 
-/// Sessions that each way has accepted at a node, so that the node may have kept its answers.
+/// Creates sessions and checks each one on `node` to warm any response caches.
 fn known_at(cells: &Cells, stage: &Stage, node: u64) -> Cases<Login> {
     cells.prepare(|way, origin| {
         let login = stage.login(origin, node);
@@ -95,7 +95,7 @@ pub(super) fn confirmed(cells: &Cells) {
     });
 }
 
-/// When `end` returns, no node and no verifier may accept the session.
+/// Asserts that no node or verifier accepts a session once `revoke` returns.
 fn ends_beside_a_cut_off_node(cells: &Cells, row: &str, end: fn(&Stage, Way, u64, &Login)) {
     let stage = Stage::new(row, 3);
     let (leader, alone) = stage.roles();
@@ -153,7 +153,7 @@ pub(super) fn no_resurrection(cells: &Cells) {
             ] {
                 Answer::settled(|| late.command(words));
             }
-            // An unknown outcome would close this connection, which is as good a try.
+            // Ignore the result, because an unknown outcome closes the connection.
             drop(page.ask(&["SET", key, &text]));
             let again = late.by(Way::Import).save(login, &value);
             assert!(
@@ -174,7 +174,7 @@ pub(super) fn no_resurrection(cells: &Cells) {
     });
 }
 
-/// The old store still has a login of a user whom an operator has revoked here.
+/// Imports a session whose user was revoked after the import began.
 fn import_leaves_out_a_revoked_user(stage: &Stage) {
     let (import, here) = (stage.via(Way::Import, 2), stage.login(Way::Import, 1));
     let read_after = import.import(json!({})).expect(200)["position"].take();
@@ -300,7 +300,8 @@ pub(super) fn read_your_session(cells: &Cells) {
     let stage = Stage::formed(Stage::plan("g10", 3, STAYS_FRESH_MS));
     let (leader, behind) = stage.roles();
     let origins = cells.prepare(|way, origin| {
-        // The node must know the API key and the console, or it would catch up because of these.
+        // Replicate the API key and console session first, or looking them up would make the node
+        // catch up.
         stage.via(way, behind).accepts(&stage.login(origin, leader));
         origin
     });

@@ -15,9 +15,8 @@ use std::io::ErrorKind;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Longer than a save may wait before a node refuses it (1.5 s).
+/// Longer than the 1.5 s deadline after which a node rejects a queued save.
 const TOO_OLD: Duration = Duration::from_secs(2);
-/// How often two clients compete.
 const RACES: usize = 20;
 
 pub(super) fn clear_outcomes(cells: &Cells) {
@@ -56,7 +55,7 @@ fn retries_do_nothing_twice(cells: &Cells, stage: &Stage) {
         caller.device = Some(other.token.clone());
         let [first, second] = [1, 2].map(|node| stage.via(way, node).with(&caller));
         if matches!(way, Way::Redis | Way::Import) {
-            // These have no idempotency key: the key of the session names the write.
+            // These entry points have no idempotency key; the session key identifies the write.
             for via in [first, second] {
                 assert_eq!(
                     via.save(login, &login_value(&login.user, 0)),
@@ -185,7 +184,7 @@ fn refused_writes_are_not_done(cells: &Cells, stage: &Stage) {
     });
 }
 
-/// A node does not refuse a logout for lack of a majority. It tries for 30 s, and responds then.
+/// A provider logout that awaits a quorum. The node retries for 30 s before it responds.
 struct WaitingLogout {
     login: Login,
     connection: Mutex<Connection>,
@@ -210,7 +209,8 @@ impl WaitingLogout {
     }
 }
 
-/// Runs `work` while only the leader runs. Returns when its log is committed or replaced.
+/// Runs `work` with both followers paused, then waits until the leader's log is committed or
+/// replaced.
 fn without_followers<T>(stage: &Stage, leader: u64, work: impl FnOnce() -> T) -> T {
     let followers = [1 + leader % 3, 1 + (leader + 1) % 3];
     followers
@@ -226,7 +226,7 @@ fn without_followers<T>(stage: &Stage, leader: u64, work: impl FnOnce() -> T) ->
 }
 
 fn unknown_outcome_closes_the_connection(stage: &Stage) {
-    // If the lead changes just before the `SET`, the node knows that it is not done.
+    // Retry if leadership changes just before the `SET`, because the outcome is then known.
     wait_until("a SET in the log of a leader without a majority", || {
         let login = stage.login(Way::Redis, 1);
         let via = stage.via(Way::Redis, stage.roles().0);
@@ -324,7 +324,7 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
     stage.cluster.all_fresh();
     cells.check(&cases, |_, (login, name, client)| {
         let mut redis = at_leader.redis();
-        // No answer shows when the node has read a connection that is closed.
+        // A closed connection gets no reply, so observe the state for a while instead.
         holds_for(
             &format!("the old {name} of a client that {client:?} has not run"),
             Duration::from_millis(500),
@@ -342,7 +342,7 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
         "{answers_of_puts:?}"
     );
 
-    // The node refuses what is old, not the connections that have carried it.
+    // The node rejects the expired commands, but their connections stay usable.
     let login = login();
     let set = [
         "SET",
@@ -364,7 +364,8 @@ fn paused_node_runs_no_old_write(cells: &Cells, stage: &Stage) {
     });
 }
 
-/// After a long pause, a node is stale, and asks the leader before it reads the body of a write.
+/// After a long pause, a node catches up before it reads a request body. This must not reset the
+/// write's deadline.
 fn catching_up_makes_no_write_new(stage: &Stage) {
     let (leader, sleeper) = stage.roles();
     let login = stage.login(Way::Redis, sleeper);
@@ -386,7 +387,7 @@ fn catching_up_makes_no_write_new(stage: &Stage) {
     assert_eq!(stage.via(Way::Redis, leader).saved(&login), 0);
 }
 
-/// A signal takes a moment to reach all threads. Without `/proc`, the test goes on at once.
+/// Returns whether `SIGSTOP` has reached every thread. Always true if `/proc` is unavailable.
 fn is_stopped(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
         .into_iter()
@@ -401,8 +402,8 @@ fn ok() -> RedisAnswer {
     RedisAnswer::Word("OK".to_owned())
 }
 
-/// Two clients at two nodes get ready, and then send their last command at the same time. Exactly one
-/// may win. A round in which a node could not decide does not count, but must not have two winners.
+/// Races the same command on two nodes and asserts that exactly one client wins. Rounds with an
+/// unknown outcome are retried.
 fn race(stage: &Stage, ready: fn(&mut RedisClient, &str, &str), last: fn(&str) -> Vec<&str>) {
     let mut round = || {
         let (key, via) = (new_key(), stage.via(Way::Redis, 1));
@@ -453,7 +454,7 @@ fn one_watching_transaction_runs(stage: &Stage) {
 fn long_pipeline_is_not_refused(stage: &Stage) {
     const SAVES: u64 = 100;
     (1..=3).for_each(|node| stage.cluster.set_links_of(node, LinkState::Delay(12)));
-    // A busy machine can stall the node. A node that refuses long pipelines does so each time.
+    // Retry, because a busy machine can stall the node. A real bug would fail every attempt.
     wait_until("a pipeline without a refusal", || {
         let (login, via) = (
             stage.login(Way::Redis, 1),

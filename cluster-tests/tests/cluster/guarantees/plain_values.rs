@@ -1,4 +1,4 @@
-//! Non-session keys have no column. These tests show how the rows apply to them.
+//! Tests the guarantees for non-session keys, which have no column in the matrix.
 
 use super::procedures::{SECOND_SECRET, THIRD_SECRET, replace_secret, restart_with, restore};
 use super::stage::Stage;
@@ -15,7 +15,7 @@ fn with_plain_keys(row: &str, nodes: u64) -> Stage {
     stage
 }
 
-/// Repeats an idempotent command until it gets a final reply.
+/// Retries an idempotent command until it gets a final reply.
 fn ask(stage: &Stage, node: u64, command: &str) -> RedisAnswer {
     wait_for(command, || try_ask(stage, node, command))
 }

@@ -18,7 +18,6 @@ pub(super) const THIRD_SECRET: &str = "third-cluster-secret-0123456789abcdef0123
 /// The format level of the last release.
 const EARLIER: u64 = 20;
 
-/// An active session, and one that the way has ended.
 struct Pair {
     active: Login,
     ended: Login,
@@ -34,7 +33,8 @@ fn pair(stage: &Stage, way: Way, origin: Origin, node: u64) -> Pair {
     Pair { active, ended }
 }
 
-/// Before the cluster has a provider, no logout ends a session, and only a stored one has an ID token.
+/// Like `create_pairs`, for a cluster with no provider yet. Provider cases revoke over HTTP, and
+/// only stored sessions get an ID token.
 fn pairs_without_provider(cells: &Cells, stage: &Stage, node: u64) -> Cases<Pair> {
     cells.prepare(|way, origin| match (way, origin.way) {
         (Way::Provider, Way::Http) => pair(stage, Way::Http, Way::Http.into(), node),
@@ -43,7 +43,7 @@ fn pairs_without_provider(cells: &Cells, stage: &Stage, node: u64) -> Cases<Pair
     })
 }
 
-/// Nothing has changed for the sessions: they work, and the way back to Redis finds them.
+/// Asserts that both sessions kept their status and that `KEYS` still lists a stored session.
 #[track_caller]
 fn assert_unchanged(stage: &Stage, way: Way, node: u64, Pair { active, ended }: &Pair) {
     let via = stage.via(way, node);
@@ -109,7 +109,7 @@ pub(super) fn theft(cells: &Cells) {
             "the thief can sign such a JWT"
         );
         if !login.is_stored() {
-            // The data has only the hash of this token.
+            // Only the token's hash is stored, so the token was not exposed.
             via.accepts(login);
             if way == Way::Provider {
                 assert_writable(&stage, way, 1, login);
@@ -197,7 +197,7 @@ pub(super) fn backup_and_restore(cells: &Cells) {
     });
 }
 
-/// Runs the export until it has all of these endings.
+/// Runs the export until it contains every session in `revoked`.
 fn export_revocations(cluster: &TestCluster, backup: &str, export: &str, ended: &Cases<Login>) {
     let mut command =
         cluster.command(&["revocations", "export", "--out", export, "--backup", backup]);
@@ -216,12 +216,12 @@ struct KillOnDrop(std::process::Child);
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have already exited.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
-/// Replaces the data of node 1 by a backup.
+/// Restores node 1 from a backup.
 pub(super) fn restore(stage: &mut Stage, arguments: &[&str]) {
     let cluster = &stage.cluster;
     let data_dir = cluster.data_dir(1).display().to_string();
@@ -249,7 +249,7 @@ pub(super) fn upgrade(cells: &Cells) {
     let add_forum =
         admin(&stage.cluster, "POST", "/admin/v1/applications").json(&json!({"name": "forum"}));
     let mut provider = settings_of(&stage.shop);
-    // So a logout also ends the sessions that have started without an ID token.
+    // Make logouts also revoke sessions that have no ID token.
     provider["sub_is_user"] = json!(true);
     let add_provider = add_provider(&stage.cluster, &provider);
 

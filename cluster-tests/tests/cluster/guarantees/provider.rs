@@ -10,10 +10,10 @@ use cluster_tests::stored::{login_value, new_key};
 use serde_json::{Value, json};
 use std::sync::LazyLock;
 
-/// One issuer with one key for all applications, so that only the client id keeps them apart.
+/// All applications share one issuer and key, so only the client ID distinguishes them.
 pub(super) static PROVIDER: LazyLock<MockProvider> = LazyLock::new(MockProvider::start);
 
-/// The body of the request that adds the provider of a caller.
+/// Returns the request body that registers the caller's provider.
 pub(super) fn settings_of(caller: &Caller) -> Value {
     json!({
         "name": caller.provider, "client_id": caller.provider,
@@ -25,7 +25,7 @@ pub(super) fn add_provider(cluster: &TestCluster, settings: &Value) -> Request {
     admin(cluster, "POST", "/admin/v1/providers").json(settings)
 }
 
-/// Row rights. The signature is the credential, and a removed provider is like a revoked API key.
+/// The token's signature is the credential, so removing a provider is like revoking an API key.
 pub(super) fn needs_its_own_token(via: Via<'_>, login: &Login) {
     let (client, sid) = (&via.caller.provider, Some(login.sid.as_str()));
     let claims = PROVIDER.logout_claims(client, &login.user, sid);
@@ -66,7 +66,7 @@ pub(super) fn needs_its_own_token(via: Via<'_>, login: &Login) {
     via.accepts(&of_removed);
 }
 
-/// Row applications. The forum's provider names the same `sub` and `sid` as the shop's.
+/// A forum logout must not affect a shop session with the same `sub` and `sid`.
 pub(super) fn reaches_no_other_client(shop: Via<'_>, forum: Via<'_>, of_shop: &Login) {
     forum.end(of_shop);
     let token = PROVIDER.logout_token(&shop.caller.provider, &of_shop.user, None);
@@ -83,7 +83,7 @@ pub(super) fn reaches_no_other_client(shop: Via<'_>, forum: Via<'_>, of_shop: &L
     shop.accepts(&in_shop);
 }
 
-/// Row audit. Anybody can send a token, so only the node's log has the refused ones.
+/// Anyone can send a token, so rejections go to the node's log instead of the audit log.
 pub(super) fn is_audited(via: Via<'_>, login: &Login) {
     let [refused, token] = ["other", &via.caller.provider]
         .map(|client| PROVIDER.logout_token(client, &login.user, Some(&login.sid)));
@@ -128,12 +128,12 @@ pub(super) fn is_audited(via: Via<'_>, login: &Login) {
     );
 }
 
-/// Row G5. The ID token of a login that has ended starts no other session.
+/// G5: an ID token cannot start a new session after its logout.
 pub(super) fn refuses_a_late_login(via: Via<'_>, ended: &Login) {
     let start = json!({"user_id": ended.user, "id_token": ended.id_token});
     let refusal = via.api("POST", "/v1/sessions").json(&start).expect(409);
     assert_eq!(refusal["code"], "logged_out_at_provider");
-    // The token of an HTTP login must reach no disk, so no stored value may have it.
+    // An HTTP login's ID token must never reach the disk, so don't put it in a stored value.
     if !ended.is_stored() {
         return;
     }
@@ -147,7 +147,7 @@ pub(super) fn refuses_a_late_login(via: Via<'_>, ended: &Login) {
     via.by(Way::Redis).refuses(&late);
 }
 
-/// Row G7. A logout has no idempotency key: it names one login, so a replay ends no other.
+/// G7: a logout token identifies one login, so replaying it revokes no other session.
 pub(super) fn replay_ends_nothing(stage: &Stage, [login, other]: &[Login; 2]) {
     let [first, second] = [1, 2].map(|node| stage.via(Way::Provider, node));
     let token = PROVIDER.logout_token(&stage.shop.provider, &login.user, Some(&login.sid));

@@ -1,4 +1,5 @@
-//! HTTP requests with any credential. A request can wait in the socket of a paused node.
+//! A minimal HTTP client. Sending and receiving are separate so that tests can write to a paused
+//! node.
 
 use cluster_tests::http::HttpAnswer;
 use serde_json::Value;
@@ -38,7 +39,7 @@ impl Request {
         self.header("Content-Type", "application/json")
     }
 
-    /// The token must need no percent-encoding.
+    /// Sets a form body. `token` is not percent-encoded.
     pub(super) fn form(mut self, field: &str, token: &str) -> Self {
         self.body = format!("{field}={token}");
         self.header("Content-Type", "application/x-www-form-urlencoded")
@@ -50,7 +51,7 @@ impl Request {
         Ok(Connection(HttpConnection::new(stream)))
     }
 
-    /// Sends the request on a new connection. A running node answers each request.
+    /// Sends the request on a new connection.
     #[track_caller]
     pub(super) fn ask(&self) -> HttpAnswer {
         let mut connection = self.connect().expect("a connection");
@@ -58,7 +59,7 @@ impl Request {
         connection.answer().expect("an answer")
     }
 
-    /// Repeats the request while the node asks for that.
+    /// Sends the request, retrying on 503 and 504.
     #[track_caller]
     pub(super) fn ask_until_applied(&self) -> HttpAnswer {
         cluster_tests::facts::wait_until("a final answer", || match self.ask() {
@@ -67,7 +68,7 @@ impl Request {
         })
     }
 
-    /// The body of the final answer, which must have this status.
+    /// Sends the request with retries, asserts its status, and returns the body.
     #[track_caller]
     pub(super) fn expect(&self, status: u16) -> Value {
         let answer = self.ask_until_applied();
@@ -84,7 +85,7 @@ impl Connection {
         self.0.send_raw(text.as_bytes())
     }
 
-    /// Whether the connection is open, and no response has begun.
+    /// Returns whether the connection is open with no response data yet.
     pub(super) fn is_waiting(&self) -> bool {
         let stream = self.0.stream();
         stream.set_nonblocking(true).expect("a socket");

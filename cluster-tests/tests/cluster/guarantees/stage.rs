@@ -1,4 +1,4 @@
-//! The cluster of a row, with an application and an operator.
+//! A test cluster with an application and an operator.
 
 use super::provider::{add_provider, settings_of};
 use super::request::Request;
@@ -11,12 +11,12 @@ use curfew_verifier::Verifier;
 use serde_json::{Value, json};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The issuer of a cluster whose settings name none.
+/// The default issuer.
 const ISSUER: &str = "http://127.0.0.1:7400";
 
 pub(super) struct Stage {
     pub(super) cluster: TestCluster,
-    /// The application `shop`, and the root key as its operator.
+    /// Credentials for the `shop` application, with the root key as the operator key.
     pub(super) shop: Caller,
 }
 
@@ -50,21 +50,20 @@ impl Stage {
         }
     }
 
-    /// Starts a session of a new user.
+    /// Starts a session for a new user.
     #[track_caller]
     pub(super) fn login(&self, origin: impl Into<Origin>, node: u64) -> Login {
         self.via(origin, node).start(&new_user())
     }
 
-    /// The leader, and a follower.
     #[track_caller]
     pub(super) fn roles(&self) -> (u64, u64) {
         let leader = self.cluster.all_fresh();
         (leader, 1 + leader % 3)
     }
 
-    /// A fresh verifier with the shop's API key that knows only this node. It takes any audience, so
-    /// that only a revocation makes it refuse the JWT of another application.
+    /// Starts a verifier that follows only `node` with the shop's API key. It accepts any audience,
+    /// so it rejects another application's JWT only after a revocation.
     #[track_caller]
     pub(super) fn verifier(&self, node: u64) -> Verifier {
         let verifier = Verifier::builder()
@@ -88,7 +87,7 @@ pub(super) fn new_user() -> String {
     format!("user-{:05}", LAST.fetch_add(1, Ordering::Relaxed))
 }
 
-/// A request of the root key at node 1.
+/// Builds a request to node 1, authenticated with the root key.
 pub(super) fn admin(cluster: &TestCluster, method: &str, path: &str) -> Request {
     Request::new(cluster.admin(1), method, path).bearer(cluster.root_key())
 }
@@ -102,7 +101,7 @@ pub(super) fn add_application(cluster: &TestCluster, name: &str) -> Caller {
     caller
 }
 
-/// The caller that has a new API key, from the response that shows it.
+/// Builds a caller from a response that contains a new API key.
 #[track_caller]
 pub(super) fn with_key(cluster: &TestCluster, application: &str, shown: &Value) -> Caller {
     cluster.recorder().secrets.learn_from(shown);
@@ -116,7 +115,7 @@ pub(super) fn with_key(cluster: &TestCluster, application: &str, shown: &Value) 
     }
 }
 
-/// The cookie of a console; or the status and code of the refusal.
+/// Signs in to the console. Returns the cookie, or the error's status and code.
 #[track_caller]
 pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<String, String> {
     let request = Request::new(cluster.admin(1), "POST", "/console/session").bearer(key);
@@ -129,7 +128,7 @@ pub(super) fn sign_in(cluster: &TestCluster, key: &str) -> Result<String, String
     cookie.map(str::to_owned).ok_or_else(|| answer.verdict())
 }
 
-/// Waits until a verifier has this verdict on the first JWT of a session.
+/// Waits until verifying the session's original JWT returns `expected`.
 #[track_caller]
 pub(super) fn verifier_says(verifier: &Verifier, login: &Login, wanted: Result<(), &str>) {
     wait_until(&format!("{wanted:?} for {login:?}"), || {

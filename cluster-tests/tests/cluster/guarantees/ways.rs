@@ -50,7 +50,7 @@ impl Way {
         }
     }
 
-    /// The ways that start the sessions on which this way is tested.
+    /// Returns the session origins to test this entry point with.
     pub(super) fn origins(self) -> impl Iterator<Item = Origin> {
         let ways: &[Self] = match self {
             Self::Http => &[Self::Http, Self::Redis, Self::Import],
@@ -65,7 +65,7 @@ impl Way {
     }
 }
 
-/// How a session starts.
+/// How a session was created.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Origin {
     pub(super) way: Way,
@@ -82,32 +82,31 @@ impl From<Way> for Origin {
     }
 }
 
-/// What a caller presents, for each of the ways.
+/// A caller's credentials for every entry point.
 #[derive(Debug, Clone)]
 pub(super) struct Caller {
     pub(super) application: String,
     /// The API key for HTTP, `redis`, forward-auth and OAuth.
     pub(super) key: String,
-    /// The API key for the import.
+    /// The API key for imports.
     pub(super) operator: String,
-    /// The cookie of the console.
     pub(super) cookie: String,
-    /// The session token for devices. `None`: that of the session which the call is about.
+    /// The session token for the device routes. Defaults to the target session's token.
     pub(super) device: Option<String>,
-    /// The name of the provider, which is also the client id.
+    /// The provider's name, which is also its client ID.
     pub(super) provider: String,
 }
 
-/// The session of a user.
+/// A user's session and its credentials.
 #[derive(Debug, Clone)]
 pub(super) struct Login {
     pub(super) origin: Origin,
     pub(super) user: String,
     pub(super) id: String,
-    /// The session token, which is the key of a stored session.
+    /// The session token. For a stored session, this is its Redis key.
     pub(super) token: String,
     pub(super) jwt: String,
-    /// The id of the login at the provider. The `sub` there is the user id.
+    /// The provider's session ID. Its `sub` claim equals `user`.
     pub(super) sid: String,
     pub(super) id_token: Option<String>,
 }
@@ -121,18 +120,18 @@ impl Login {
 /// The result of a call, normalized across entry points.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// The session was accepted, or the write is done.
+    /// The session is active, or the write was applied.
     Yes,
-    /// The call was refused, or found no active session.
+    /// The call was rejected or found no active session.
     No(String),
     /// The call was not applied, and the caller should retry.
     NotNow(String),
-    /// The write may have been done.
+    /// The write may have been applied.
     Unknown(String),
 }
 
 impl Answer {
-    /// `is_yes` judges the body of a response with a status of 2xx.
+    /// Classifies a response. A 2xx counts as accepted only if its body satisfies `is_accepted`.
     fn from_http(answer: &HttpAnswer, is_yes: impl FnOnce(&Value) -> bool) -> Self {
         let said = format!("{} {}", answer.verdict(), answer.text);
         match answer.status {
@@ -144,7 +143,6 @@ impl Answer {
         }
     }
 
-    /// Retries a call until its result is final.
     #[track_caller]
     pub(super) fn settled(mut call: impl FnMut() -> Self) -> Self {
         wait_until("a final answer", || match call() {
@@ -153,20 +151,19 @@ impl Answer {
         })
     }
 
-    /// Whether it is a refusal that has this text.
     pub(super) fn is_no(&self, text: &str) -> bool {
         matches!(self, Self::No(said) if said.contains(text))
     }
 }
 
-/// One caller at one node, by one way.
+/// A client bound to one caller, node, and entry point.
 #[derive(Clone, Copy)]
 pub(super) struct Via<'a> {
     pub(super) cluster: &'a TestCluster,
     pub(super) caller: &'a Caller,
     pub(super) way: Way,
     pub(super) node: u64,
-    /// Whether the sessions that it starts have an ID token.
+    /// Whether new sessions get an ID token.
     pub(super) has_id_token: bool,
 }
 
@@ -189,21 +186,22 @@ impl<'a> Via<'a> {
         self.try_start_with(user, self.log_in_at_provider(user).1.as_deref())
     }
 
-    /// A new `sid`, and its ID token if the session is to have one.
+    /// Returns a new `sid`, plus an ID token if `has_id_token` is set.
     fn log_in_at_provider(self, user: &str) -> (String, Option<String>) {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let sid = format!("login-{}", LAST.fetch_add(1, Ordering::Relaxed));
         let id_token = self
             .has_id_token
             .then(|| PROVIDER.id_token(&self.caller.provider, user, &sid));
-        // A stored value is on the disk as the application wrote it, so with its ID token.
+        // Stored values reach the disk verbatim, ID token included, so check only HTTP logins for
+        // leaks.
         if let (Way::Http, Some(id_token)) = (self.way, &id_token) {
             self.learn_signature(id_token);
         }
         (sid, id_token)
     }
 
-    /// The row fails if a log or a data directory has the signature of this token.
+    /// Makes the test fail if the token's signature appears in a log or data directory.
     pub(super) fn learn_signature(self, token: &str) {
         let (_, signature) = token.rsplit_once('.').expect("a JWT");
         self.cluster.recorder().secrets.learn(signature);
@@ -269,7 +267,7 @@ impl<'a> Via<'a> {
         }
     }
 
-    /// Asks once whether a session is active. An application reads imported sessions through `redis`.
+    /// Checks once whether a session is active. Imported sessions are read through Redis.
     pub(super) fn try_check(self, login: &Login, level: ReadLevel) -> Answer {
         let (id, query) = (&login.id, format!("?consistency={}", level.word()));
         match self.way {
@@ -292,7 +290,7 @@ impl<'a> Via<'a> {
                     None => self.forward_auth().bearer(&login.token),
                 };
                 let answer = request.ask();
-                // A proxy gets 403 in place of 503. The code tells them apart.
+                // Forward-auth returns 403 instead of 503, so check the error code.
                 if answer.status == 403
                     && ["node_stale", "no_leader", "overloaded"].contains(&answer.code().as_str())
                 {
@@ -321,7 +319,7 @@ impl<'a> Via<'a> {
         }
     }
 
-    /// Asks whether the first JWT of a session is valid. Applications that use `redis` ask by HTTP.
+    /// Checks whether the session's original JWT is valid. Redis has no JWT check, so it uses HTTP.
     #[track_caller]
     pub(super) fn check_jwt(self, login: &Login) -> Answer {
         let (request, member) = match self.way {
@@ -345,11 +343,11 @@ impl<'a> Via<'a> {
         })
     }
 
-    /// The final answer to a read that is strict, if the way has such reads.
+    /// Checks with retries whether a session is active, using a strict read where supported.
     #[track_caller]
     pub(super) fn check(self, login: &Login) -> Answer {
         if self.way == Way::ForwardAuth {
-            // After a strict read, the node has applied all that was acknowledged.
+            // A strict read makes the node apply every acknowledged write.
             self.api("GET", "/v1/users/nobody/sessions?consistency=strict")
                 .ask_until_applied();
         }
@@ -366,7 +364,7 @@ impl<'a> Via<'a> {
         );
     }
 
-    /// The way must refuse the session itself, not the caller or the request.
+    /// Asserts that the session itself is rejected, rather than the caller or the request.
     #[track_caller]
     pub(super) fn refuses(self, login: &Login) {
         let answer = self.check(login);
@@ -378,8 +376,7 @@ impl<'a> Via<'a> {
         );
     }
 
-    /// The request that ends a session; `None` for `redis`. Behind forward-auth, an application logs
-    /// out by HTTP.
+    /// Builds the revocation request, or returns `None` for Redis. Forward-auth uses the HTTP API.
     pub(super) fn end_request(self, login: &Login) -> Option<Request> {
         let by_id = json!({"session_id": login.id});
         Some(match self.way {
@@ -403,7 +400,7 @@ impl<'a> Via<'a> {
         })
     }
 
-    /// Tries once to end a session. OAuth and a logout do not say whether they have found one.
+    /// Tries once to revoke a session. OAuth and provider logouts don't report whether it existed.
     pub(super) fn try_end(self, login: &Login) -> Answer {
         match self.end_request(login) {
             Some(request) if self.way == Way::Provider => match request.ask() {
@@ -418,7 +415,7 @@ impl<'a> Via<'a> {
         }
     }
 
-    /// Ends an active session. After an unknown outcome, a retry may find it ended.
+    /// Revokes an active session. After an unknown outcome, the retry may find it already revoked.
     #[track_caller]
     pub(super) fn end(self, login: &Login) {
         let mut may_have_ended = false;
@@ -433,7 +430,7 @@ impl<'a> Via<'a> {
         );
     }
 
-    /// Tries once to replace the value of a session; `None` if the way has no such write.
+    /// Tries once to replace a session's value. Returns `None` if the entry point cannot save.
     pub(super) fn try_save(self, login: &Login, value: &Value) -> Option<Answer> {
         match self.way {
             Way::Http => Some(Answer::from_http(
@@ -456,7 +453,7 @@ impl<'a> Via<'a> {
         }
     }
 
-    /// The number in the value of a session, by a strict read; 0 without a value.
+    /// Returns the `save` counter in the session's value, or 0 if it has no value.
     #[track_caller]
     pub(super) fn saved(self, login: &Login) -> u64 {
         let path = format!("/v1/sessions/{}/data?consistency=strict", login.id);
@@ -478,7 +475,7 @@ impl<'a> Via<'a> {
         }
     }
 
-    /// Sends a command on a new connection. No value and the number 0 are a `No`.
+    /// Sends a Redis command on a new connection. A nil or 0 reply counts as `Rejected`.
     pub(super) fn command(self, words: &[&str]) -> Answer {
         let connected = RedisClient::connect(self.cluster.redis(self.node), &self.caller.key);
         match connected.map(|mut redis| redis.ask(words)) {
@@ -547,7 +544,7 @@ impl<'a> Via<'a> {
     }
 }
 
-/// A session in the request of an import.
+/// Builds one session entry for an import request.
 pub(super) fn imported(key: &str, value: &Value) -> Value {
     json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value.to_string())})
 }

@@ -65,7 +65,7 @@ fn cluster_forms_when_the_last_node_starts() {
     one_cluster(&cluster);
 }
 
-/// Waits until the node answers, and checks that it has not formed a cluster.
+/// Waits until the node responds, and asserts that it has not formed a cluster.
 #[track_caller]
 fn waits(cluster: &TestCluster, node: u64) {
     wait_until(&format!("node {node} answers"), || {

@@ -1,4 +1,4 @@
-//! Nodes form a cluster, join, move, stop and are upgraded.
+//! Tests for cluster formation, membership changes, and leader placement.
 
 mod first_start;
 mod preferred_leader;

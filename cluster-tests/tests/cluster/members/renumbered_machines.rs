@@ -88,7 +88,7 @@ fn renumbered_machines_keep_their_sessions() {
     (1..=3).for_each(|id| reachable(&machines, 1, id));
     wait_until("the members have the new addresses", || {
         let mut seen = addresses(&machines, 1);
-        // Machines 2 and 3 have joined at the same time.
+        // Machines 2 and 3 joined concurrently, so their IDs may be in either order.
         seen.sort();
         if seen == [1, 2, 3].map(|machine| format!("{}:7402", new(machine))) {
             Ok(())
@@ -115,7 +115,7 @@ fn is_active(machines: &NetworkMachines, machine: u64) {
     );
 }
 
-/// The peer addresses of the members, by their ids.
+/// Returns the members' peer addresses, ordered by node ID.
 fn addresses(machines: &NetworkMachines, machine: u64) -> Vec<String> {
     let members = machines.members(machine).expect("a status");
     members

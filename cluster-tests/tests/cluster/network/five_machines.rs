@@ -31,7 +31,7 @@ fn five_machines_survive_their_network() {
     all_vote(&machines, 1, 4);
 
     (2..=4).for_each(|machine| machines.share_root_key(machine));
-    // This invitation names all four members.
+    // This invitation lists all four members.
     let invitation = cluster_tests::machines::invitation(&machines, 1);
     machines.stop(1);
     machines.join(5, &invitation, "");
@@ -69,8 +69,7 @@ fn five_machines_survive_their_network() {
         is_ready(&machines, mute, true)
     });
 
-    // The machines joined at the same time, so the order of the node ids is not that of the
-    // machines.
+    // The machines joined concurrently, so node IDs may not match machine numbers.
     let members = machines.members(leader).expect("a status");
     let id = members
         .iter()
@@ -94,7 +93,6 @@ fn five_machines_survive_their_network() {
     assert_eq!(peers, [format!("{NEW_ADDRESS}:7402")]);
 }
 
-/// The machine on which a member runs, found by its address.
 fn machine_of(member: &Value) -> u64 {
     let peer = member["peer"].as_str().expect("an address");
     (1..=5)
@@ -120,7 +118,7 @@ fn starts_a_session(machines: &NetworkMachines, machine: u64) -> Result<(), Stri
     }
 }
 
-/// Asks for a session that does not exist. A fresh node answers `session_not_found`, a stale one
+/// Probes with an unknown token: a fresh node returns `session_not_found`, and a stale node returns
 /// `node_stale`.
 fn is_ready(machines: &NetworkMachines, machine: u64, expected: bool) -> Result<(), String> {
     std::fs::write(

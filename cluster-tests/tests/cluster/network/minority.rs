@@ -33,7 +33,7 @@ fn signed_in(cluster: &TestCluster, id: u64) -> String {
     cookie.split(';').next().unwrap_or_default().to_owned()
 }
 
-/// The status with which the console's node answers this cookie.
+/// Returns the HTTP status of a console request that uses `cookie`.
 fn shown(cluster: &TestCluster, id: u64, cookie: &str) -> u16 {
     let request = ureq::get(format!("http://{}/admin/v1/cluster", cluster.admin(id)))
         .config()

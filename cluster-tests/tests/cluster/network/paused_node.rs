@@ -1,11 +1,9 @@
-//! G2, G3: a node that was paused answers correctly, or says that it is stale. That holds for a
-//! follower, and for a leader that has missed the election of its successor.
+//! G2, G3: after a pause, a node either responds correctly or reports that it is stale. This
+//! applies to followers and to a leader that was replaced while paused.
 //!
 //! 1. The node is paused (SIGSTOP), and a session is revoked on the others.
-//! 2. For longer than `max_staleness` the others refuse the session. Then clients send requests to
-//!    the paused node, and its kernel keeps them.
-//! 3. The node is resumed. Until it is fresh, every response is `session_revoked` or 503, never an
-//!    accept.
+//! 2. After `max_staleness`, clients send requests to the paused node, whose kernel buffers them.
+//! 3. The node resumes. Every response is `session_revoked` or 503.
 
 use cluster_tests::client::ReadLevel;
 use cluster_tests::cluster::MAX_STALENESS_MS;

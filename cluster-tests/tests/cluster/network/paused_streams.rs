@@ -21,7 +21,7 @@ fn paused_sidecar_keeps_its_stream() {
     accepts(&sidecar, &ended);
 
     sidecar.pause();
-    // The sidecar cannot acknowledge, so the response comes when its lease has ended.
+    // The paused sidecar cannot acknowledge, so the response arrives when its lease expires.
     let confirming = cluster.client("confirms").everywhere();
     confirming.revoke_with_retry(1, &ended);
     sidecar.resume();
@@ -71,7 +71,7 @@ fn accepts(sidecar: &ServiceProcess, session: &StartedSession) {
     sidecar.wait("200", |it| verify(it, &session.jwt));
 }
 
-/// Checks that the first stream of the sidecar is its only one, and still delivers.
+/// Asserts that the sidecar never reconnected and still receives revocations.
 #[track_caller]
 fn has_had_one_stream(cluster: &TestCluster, sidecar: &ServiceProcess, session: &StartedSession) {
     cluster.client("ends").revoke_with_retry(1, session);
@@ -79,7 +79,6 @@ fn has_had_one_stream(cluster: &TestCluster, sidecar: &ServiceProcess, session: 
     assert_eq!(streams(sidecar), 1, "{}", sidecar.log());
 }
 
-/// How many streams the sidecar has opened.
 #[track_caller]
 fn streams(sidecar: &ServiceProcess) -> u64 {
     let metrics = sidecar.get("/metrics", &[]).text;

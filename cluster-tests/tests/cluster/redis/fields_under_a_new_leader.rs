@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 const SESSIONS: u64 = 4_000;
 
-/// Repeats a request while the cluster has no leader.
+/// Sends an admin `POST`, retrying while the cluster has no leader.
 fn post(cluster: &TestCluster, node: u64, path: &str, body: &Value) -> Value {
     let client = cluster.client("test");
     wait_until(path, || {

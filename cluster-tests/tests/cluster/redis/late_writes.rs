@@ -14,7 +14,6 @@ use cluster_tests::rng::Rng;
 use serde_json::json;
 use std::thread;
 
-/// Logins of each of the two kinds.
 const LOGINS: u64 = 25;
 
 /// How an application stores its sessions.

@@ -1,10 +1,10 @@
 //! G1, G10: nobody is logged out when machines fail.
 //!
-//! 1. A browser reloads a page of an application that keeps its sessions in the cluster. Each page
-//!    reads the session at a follower, and saves a new visit there.
-//! 2. The leader is killed. A page may fail with a temporary error, which clients repeat. But no page
-//!    finds the session gone, and none shows fewer visits than were acknowledged.
-//! 3. All nodes are killed and started again. The last acknowledged visit is there.
+//! 1. A browser reloads a page. Each load reads the session from a follower and increments its
+//!    visit count.
+//! 2. The leader is killed. A load may fail temporarily, but it never finds the session missing or
+//!    loses an acknowledged visit.
+//! 3. All nodes are killed and restarted, and the last acknowledged visit survives.
 
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_until};
@@ -12,7 +12,7 @@ use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 use std::io;
 
 const KEY: &str = "sess:reloading-browser-0001";
-/// Pages before and after the loss of the leader.
+/// The number of page loads before, and again after, the leader is killed.
 const PAGES: u64 = 20;
 
 struct Browser {
@@ -22,12 +22,11 @@ struct Browser {
 }
 
 impl Browser {
-    /// Reloads the page until it comes.
     fn page_soon(&mut self) {
         wait_until("a page", || self.page().map_err(|error| error.to_string()));
     }
 
-    /// Reads the session, and saves the next visit.
+    /// Reads the session and increments its visit count.
     fn page(&mut self) -> io::Result<()> {
         let mut client = RedisClient::connect(self.at, &self.key)?;
         let found = client.get(KEY)?;

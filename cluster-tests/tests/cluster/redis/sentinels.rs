@@ -15,7 +15,7 @@ use cluster_tests::redis_client::{RedisAnswer, RedisClient};
 const ADDRESS: [&str; 3] = ["SENTINEL", "get-master-addr-by-name", "any"];
 const QUORUM: [&str; 3] = ["SENTINEL", "CKQUORUM", "curfew"];
 
-/// Formats a response with spaces between its elements.
+/// Formats a reply with spaces between its elements.
 fn text(answer: RedisAnswer) -> String {
     match answer {
         RedisAnswer::Word(text) | RedisAnswer::Error(text) => text,
@@ -45,7 +45,7 @@ impl Stage {
         self.0.redis(id).to_string().replace(':', " ")
     }
 
-    /// Waits until a new connection gets a response that contains the expected string.
+    /// Retries a command on new connections until its reply contains `expected`.
     fn answers(
         &self,
         connect: impl Fn() -> std::io::Result<RedisClient>,
@@ -86,7 +86,6 @@ impl Stage {
     }
 }
 
-/// Reads events until one contains the text.
 fn hears(subscriber: &mut RedisClient, wanted: &str) {
     while !text(subscriber.answer().expect(wanted)).contains(wanted) {}
 }

@@ -82,7 +82,7 @@ fn inject(cluster: &TestCluster, fault: Fault, rng: &mut Rng) {
     }
 }
 
-/// Waits until clients have saved, read and ended sessions again, so that the history cannot be empty.
+/// Waits for new saves, reads, and revocations so that the history has something to check.
 fn clients_go_on(cluster: &TestCluster) {
     let since = now_us();
     let wanted: [fn(&HistoryLine) -> bool; 3] = [

@@ -24,7 +24,7 @@ fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
     client.revoke_with_retry(node, &session)
 }
 
-/// Waits until a subscriber hears from the node that it is fresh.
+/// Waits until `node` reports to the subscriber that it is fresh.
 #[track_caller]
 fn hears_fresh(follower: &FeedSubscriber, node: u64) {
     follower.wait("a fresh node", |received| {
@@ -35,7 +35,7 @@ fn hears_fresh(follower: &FeedSubscriber, node: u64) {
     });
 }
 
-/// The entries of `unbounded` for this node that name an API key.
+/// Returns the `unbounded` entries for `node` that include an API key.
 fn unbounded(revoked: &AckedRevocation, node: u64) -> Vec<Value> {
     let all = revoked.confirmed["unbounded"]
         .as_array()
@@ -78,7 +78,7 @@ fn stale_accepting_verifier_is_always_named() {
         "{revoked:?}"
     );
 
-    // The verifier is gone, and does not follow any node again.
+    // The verifier disconnects permanently.
     drop(follower);
     cluster.start(node);
     cluster.all_fresh();

@@ -21,7 +21,7 @@ use cluster_tests::facts::{self, wait_until};
 use cluster_tests::proxy::LinkState;
 use serde_json::json;
 
-/// Revokes a new session everywhere through a node, and checks the counts in the response.
+/// Creates and revokes a session through `node`, and asserts that the confirmation counts add up.
 #[track_caller]
 fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
     let session = client.start_with_retry(node, "ada");
@@ -46,8 +46,8 @@ fn revoke(client: &RecordingClient, node: u64) -> AckedRevocation {
     revoked
 }
 
-/// Waits until confirmations are early. A node that has just started does not know all leases, so
-/// its confirmations are not.
+/// Waits until confirmations return early. Right after startup they cannot, because a node doesn't
+/// know which leases are outstanding.
 fn settled(client: &RecordingClient, node: u64) {
     wait_until("an early confirmation", || {
         let revoked = revoke(client, node);
@@ -132,8 +132,8 @@ fn moved_verifier_also_counts_at_its_old_node() {
     let verifier = AckingSubscriber::on(&cluster, 1);
     verifier.wait_hello(1);
     let mut connections = 1;
-    // The lease of the verifier at its old node lasts `max_staleness`. On a slow machine it may expire
-    // before the revocation; then try again.
+    // Retry, because on a slow machine the verifier's lease on its old node may expire before the
+    // revocation.
     wait_until("it is counted twice", || {
         verifier.0.break_off();
         connections += 1;
@@ -160,7 +160,7 @@ fn confirmation_names_the_paused_node() {
     verifier.wait_hello(1);
     settled(&client, 1);
     let awake = cluster.wait_leader();
-    // The leader may have changed, and the first verifier must not be on the node that sleeps.
+    // The leader may have changed, and the first verifier must not be on the paused node.
     let sleeper = (1..=3)
         .find(|node| ![home, awake].contains(node))
         .expect("a third node");
@@ -214,9 +214,9 @@ fn lagging_node_still_hears_the_others() {
     let other = cluster.a_follower();
     let verifier = AckingSubscriber::on(&cluster, other);
     verifier.wait_hello(1);
-    // The asked node forwards the revocation, but does not get the log entry. Soon this node
-    // decides that the leader is lost, and forwards nothing. Then the test tries again. It also
-    // tries again after a change of leader, because a new leader would send the entry.
+    // The coordinator forwards the revocation but never receives the log entry. Retry if it times
+    // out on the leader before forwarding, or if leadership changes, since a new leader would send
+    // the entry.
     let (leader, asked, revoked) = wait_until("it is asked while it knows the leader", || {
         cluster.heal();
         let leader = cluster.all_fresh();

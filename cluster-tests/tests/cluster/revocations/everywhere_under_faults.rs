@@ -31,8 +31,8 @@ const SECONDS: u64 = 20;
 const NODE_PACE: Duration = Duration::from_millis(40);
 /// The number of concurrent revoking clients. Each waits for a response before continuing.
 const REVOKERS: u64 = 3;
-/// How many sessions of each client stay in `wanted` after they were ended: the newest, since older
-/// ones find few faults.
+/// How many of each client's most recently revoked sessions the readers keep checking. Older
+/// sessions rarely reveal bugs.
 const ASKED: usize = 2;
 /// The faults continue until this many revocations are confirmed, and each reader has this many
 /// responses. A slow machine therefore runs longer instead of checking less.
@@ -112,8 +112,8 @@ fn redis_reader(cluster: &TestCluster, node: u64) -> CredentialReader<'_> {
     })
 }
 
-/// Starts a session, lets the readers use it for a moment, and ends it everywhere; again and again.
-/// Adds each session to `ended`, even if the outcome of its revocation is unknown.
+/// Repeatedly starts a session, lets the readers use it briefly, and revokes it everywhere. Each
+/// session is added to `revoked`, even if the outcome is unknown.
 fn revoke_on(
     cluster: &TestCluster,
     wanted: &SharedSessions,
@@ -137,7 +137,6 @@ fn revoke_on(
             continue;
         };
         wanted.add(&session);
-        // The lifetime of a session is drawn, like the length of a fault.
         park(Duration::from_millis(rng.below(400)));
         if rng.percent(50) {
             drop(client.revoke(1 + rng.below(3), &session));

@@ -35,17 +35,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use test_support::DEADLINE;
 
-/// The name of the application and of its provider, the client id, and the audience of the signals.
+/// Used as the application name, provider name, client ID, and signals audience.
 const SHOP: &str = "shop";
-/// The name shared by the tests that put no load on their nodes.
+/// The scenario name for tests that put no load on their nodes.
 const WAITING: &str = "waiting_provider";
 const NEW_SECRET: &str = "another-cluster-secret-0123456789abcdef0123456789abcdef";
 const BAD_TOKENS: u32 = 300;
-/// More tokens of 15 KiB than may wait for keys at one node.
+/// Enough 15 KiB tokens to overflow a node's queue of tokens waiting for keys.
 const FLOOD_MAX: u32 = 3_000;
-/// Entries that a cluster may write by itself in 10 s. Step 5 takes that long, and longer on a busy machine.
+/// The most log entries that an idle cluster writes in 10 s.
 const IDLE_ENTRIES_MAX: u64 = 10;
-/// Longer than the first wait of a sender after a failure (1 s).
+/// Longer than a webhook's first retry delay of 1 s.
 const LONGER_THAN_A_RETRY: Duration = Duration::from_millis(1_500);
 
 #[test]
@@ -171,7 +171,7 @@ fn flood_for_another_provider_blocks_no_logout() {
         json!({"name": "other", "issuer": other.issuer(), "client_id": SHOP, "application": SHOP});
     shop.admin("providers", &body, 201);
     other.publish(None);
-    // From here on, node 1 has the first key, and fetches none by itself for an hour.
+    // Node 1 now caches the first key and won't refresh it for an hour.
     shop.end_by_logout(1);
 
     let (api, invented) = (shop.cluster.api(1), ProviderKey::generate("invented"));
@@ -185,7 +185,7 @@ fn flood_for_another_provider_blocks_no_logout() {
         assert_eq!(refusal.as_deref(), Some("503 overloaded"));
     }
 
-    // A forged token causes a fetch, so the next one comes only after 10 s.
+    // A forged token triggers a key fetch, which delays the next fetch by 10 s.
     let (login, key) = (shop.start(1), ProviderKey::generate("second"));
     let push = |key| {
         let token = shop.logout_signed_by(key, &login);
@@ -200,7 +200,7 @@ fn flood_for_another_provider_blocks_no_logout() {
     shop.cluster.terminate(1);
     let log = shop.cluster.log(1);
     let named = log.matches("abandoned a logout").count();
-    // A hundred a minute, of over 700.
+    // Over 700 logouts were abandoned, but at most 100 are logged per minute.
     assert!((100..=300).contains(&named), "{named} lines");
     assert!(log.contains("will not log any others"));
 }
@@ -208,7 +208,7 @@ fn flood_for_another_provider_blocks_no_logout() {
 #[test]
 fn provider_recovers_without_a_logout() {
     let shop = Shop::open_as(WAITING, 3);
-    // A node that has accepted a token has the keys, and fetches none by itself for an hour.
+    // Make every node cache the keys, so that none refreshes them for an hour.
     for node in 1..=3 {
         shop.end_by_logout(node);
         shop.end_by_signal(node);
@@ -258,8 +258,8 @@ struct Webhook {
 }
 
 impl Webhook {
-    /// Waits until the receiver has accepted the revocations of these users, and no others, in this
-    /// order. Returns the first copies.
+    /// Waits until the receiver has accepted revocations for exactly these users, in order. Returns
+    /// the deduplicated messages.
     #[track_caller]
     fn wait_for(&self, ended: &[String]) -> Vec<Value> {
         wait_until(&format!("{} has heard all", self.name), || {
@@ -279,7 +279,7 @@ impl Webhook {
         })
     }
 
-    /// Checks each attempt, and returns the accepted messages without repetitions.
+    /// Verifies every delivery's signature and returns the accepted messages without duplicates.
     #[track_caller]
     fn first_copies(&self) -> Vec<Value> {
         let (mut bodies, mut first) = (BTreeMap::new(), Vec::<Value>::new());
@@ -303,7 +303,7 @@ impl Webhook {
     }
 }
 
-/// A session of a new user. Its `sub` and `sid` at the provider are the user id.
+/// A new user's session. The user ID is also its `sub` and `sid` at the provider.
 struct Login {
     user: String,
     token: String,
@@ -313,7 +313,7 @@ struct Shop {
     cluster: TestCluster,
     provider: MockProvider,
     key: String,
-    /// The users whose session has ended, in the order of the endings.
+    /// In order of revocation.
     ended: Vec<String>,
 }
 
@@ -356,7 +356,6 @@ impl Shop {
         self.admin(&path, &json!({}), 200);
     }
 
-    /// Waits until the list of webhooks shows this state.
     #[track_caller]
     fn wait_for_state(&self, webhook: &Webhook, is_wanted: impl Fn(&Value) -> bool) {
         let client = self.cluster.client("operator");
@@ -371,7 +370,7 @@ impl Shop {
         });
     }
 
-    /// Waits until the series of a gauge have this sum.
+    /// Waits until a gauge, summed over its labels, equals `expected`.
     #[track_caller]
     fn wait_for_metric(&self, node: u64, name: &str, wanted: usize) {
         wait_until(&format!("{name} is {wanted}"), || {
@@ -380,7 +379,7 @@ impl Shop {
         });
     }
 
-    /// Ends five sessions, each in another way, at the running nodes in turn.
+    /// Revokes one session with each method, cycling through the running nodes.
     fn end_by_each_way(&mut self) {
         let ways: [fn(&Self, u64) -> Login; 5] = [
             Self::end_by_token,
@@ -431,8 +430,8 @@ impl Shop {
         login
     }
 
-    /// The third node is paused, so no election ends before the provider has gone. Returns the node
-    /// that was killed.
+    /// Pauses the third node so that no leader is elected until the provider disconnects. Returns
+    /// the killed leader.
     fn log_out_while_the_leader_dies(&mut self) -> u64 {
         let login = self.start(1);
         let leader = self.cluster.all_fresh();
@@ -467,7 +466,7 @@ impl Shop {
         self.cluster.log(node).lines().any(names_the_login)
     }
 
-    /// Returns the connection, whose reads wait for this long.
+    /// Sends a logout and returns the connection without reading the response.
     fn send_logout(&self, node: u64, login: &Login, wait: Duration) -> TcpStream {
         let (api, token) = (self.cluster.api(node), self.logout_token(login));
         let form = format!("logout_token={token}");
@@ -488,7 +487,7 @@ impl Shop {
         let node = self.cluster.a_follower();
         let login = self.start(node);
         let good = self.provider.logout_token(SHOP, "gone", None);
-        // A node that has accepted a token has the keys, and fetches none by itself for an hour.
+        // Make every node cache the keys, so that none refreshes them for an hour.
         (1..=3).for_each(|node| self.push_logout(node, &good, 200));
         let evaluated = || self.cluster.metric(node, "curfew_provider_tokens_total");
         let index = || {
@@ -505,7 +504,7 @@ impl Shop {
             self.push_logout(node, &key.sign("logout+jwt", &claims), 400);
         }
         (0..BAD_TOKENS).for_each(|_| self.push_logout(node, &good, 200));
-        // The node checks refused tokens again after its next fetch, and counts them only then.
+        // Rejected tokens are counted only after the next key fetch, when the node rechecks them.
         wait_until("the node has judged all tokens", || {
             let count = evaluated() - evaluated_before;
             (count >= f64::from(2 * BAD_TOKENS))
@@ -615,7 +614,7 @@ fn new_user() -> String {
     format!("user-{}", LAST.fetch_add(1, Ordering::Relaxed))
 }
 
-/// Repeats a request until its response is final. That must have this status. Returns its body.
+/// Retries a request until its response is final, asserts the status, and returns the body.
 #[track_caller]
 fn settled<E: std::fmt::Debug>(status: u16, ask: impl Fn() -> Result<HttpAnswer, E>) -> Value {
     let answer = wait_until("a final response", || match ask() {

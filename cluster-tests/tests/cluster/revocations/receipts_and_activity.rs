@@ -8,19 +8,16 @@
 //!    started rejecting the session.
 //! 5. The dead node catches up from a snapshot, and then all nodes restart. Both receipts are
 //!    available everywhere, and no old login is counted as new.
-//!
-//! A second test checks that revocations are confirmed without a receipt while any member runs an
-//! earlier release.
 
 use crate::{SHORT_LOG, snapshot_and_purge};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::facts::{self, wait_for, wait_until};
 use serde_json::{Value, json};
 
-/// Retries a request on `admin` until the node returns 200.
+/// Retries an admin request until the node returns 200.
 fn ask(cluster: &TestCluster, node: u64, method: &str, path: &str, body: Option<&Value>) -> Value {
     let client = cluster.client("test");
-    // A write has one key for all tries.
+    // All retries of a write share one idempotency key.
     let key = format!(
         "receipts_and_activity-{}",
         body.map_or("", |body| body["user_id"].as_str().unwrap_or(""))
@@ -44,7 +41,7 @@ fn revoke(cluster: &TestCluster, node: u64, user: &str) -> Value {
     ask(cluster, node, "POST", "/v1/sessions/revoke", Some(&body))
 }
 
-/// Checks that the receipt of a revocation opens on these nodes, and repeats the response.
+/// Asserts that each node serves a receipt that matches the revocation's response.
 fn assert_opens(cluster: &TestCluster, nodes: &[u64], revoked: &Value) {
     let path = format!(
         "/admin/v1/receipts/{}",
@@ -58,7 +55,6 @@ fn assert_opens(cluster: &TestCluster, nodes: &[u64], revoked: &Value) {
     }
 }
 
-/// The entry of a list that has this `node_id`.
 fn of_node(list: &Value, node: u64) -> Value {
     let mut entries = list.as_array().expect("a list").iter();
     entries
@@ -71,7 +67,6 @@ fn activity(cluster: &TestCluster, node: u64) -> Value {
     get(cluster, node, "/admin/v1/activity?consistency=strict")
 }
 
-/// The steps in which something happened.
 fn busy_points(activity: &Value) -> Vec<Value> {
     let points = activity["points"].as_array().expect("a list").iter();
     let busy = points.filter(|it| it["logins"] != 0 || it["logouts"] != 0);
@@ -95,7 +90,7 @@ fn every_node_tells_the_same() {
     for (node, user) in [(1, "ann"), (2, "bob"), (3, "eve")] {
         client.start_with_retry(node, user);
     }
-    // A node that has just started confirms only by the timer.
+    // A newly started node can't confirm early; it waits for leases to expire.
     let mut tries = 0;
     wait_for("an early confirmation", || {
         tries += 1;

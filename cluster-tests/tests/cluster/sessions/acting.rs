@@ -13,11 +13,11 @@ use cluster_tests::facts::{self, wait_until};
 use curfew_verifier::{Refused, Verifier};
 use serde_json::json;
 
-/// The issuer of a cluster whose settings name none.
+/// The default issuer.
 const ISSUER: &str = "http://127.0.0.1:7400";
 const BOUND_US: u64 = MAX_STALENESS_MS * 1_000;
 
-/// A service that follows one node and is fresh.
+/// Starts a verifier that follows `node`, and waits until it is fresh.
 fn service(cluster: &TestCluster, node: u64) -> Verifier {
     let builder = Verifier::builder()
         .nodes([format!("http://{}", cluster.api(node))])

@@ -1,14 +1,12 @@
-//! G10: a node that lags by a few milliseconds never definitively rejects a request that depends on
-//! a change another node has acknowledged.
+//! G10: a slightly lagging node must not reject a request just because it has yet to apply a change
+//! that another node acknowledged.
 //!
 //! In each round, the leader acknowledges a change and a follower is queried immediately, without a
 //! position:
 //!
-//! 1. The policy changes. The follower returns the change, applies the new lifetimes to a new
-//!    session, and accepts a lifetime that only the new cap allows.
+//! 1. The policy changes. The follower applies the new default and maximum lifetimes.
 //! 2. A session gains a factor. The follower accepts the session for the resulting higher `acr`.
-//! 3. A session changes. The follower accepts another change whose `If-Match` specifies the new
-//!    version, and preserves the first change.
+//! 3. A session is updated. The follower accepts an `If-Match` for the new version.
 
 use cluster_tests::client::{NoAnswer, RecordingClient};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -16,8 +14,8 @@ use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use serde_json::{Value, json};
 
-/// Without the barrier before a refusal, a follower refuses about one request in eight. So this
-/// many rounds find the fault.
+/// Without a read barrier, a follower wrongly rejects about one request in eight, so this many
+/// rounds reliably catch a regression.
 const ROUNDS: usize = 60;
 
 #[test]

@@ -1,12 +1,12 @@
-//! G5: a session that is in use does not reach its idle timeout, on any node. A node records a use
-//! only when a tenth of the idle timeout has passed since the last recorded one. So an accepted
-//! session has its whole idle timeout left, less a tenth at most. An expired session stays expired.
+//! G5: a session in use never reaches its idle timeout on any node, and an expired session stays
+//! expired. Activity is recorded at most once per tenth of the timeout, so an accepted session has
+//! at least 90% of its idle timeout remaining.
 //!
-//! 1. Sessions have idle timeouts of one to three seconds. Each is used for several timeouts by one
-//!    client that goes from node to node.
-//! 2. No session ends while it is used. A node reports the uses of many sessions in one log entry.
-//! 3. Each session is left alone. It does not end before the `idle_expires_at` of its last
-//!    response, and then no node accepts it any more.
+//! 1. Sessions have idle timeouts of one to three seconds. A client uses each for several times
+//!    that long, cycling through the nodes.
+//! 2. No session expires while in use. Nodes batch many sessions' activity into one log entry.
+//! 3. The clients stop. Each session expires no earlier than its last reported `idle_expires_at`,
+//!    and every node then rejects it.
 
 use cluster_tests::client::{ReadLevel, RecordingClient, StartedSession};
 use cluster_tests::clock::now_us;
@@ -70,9 +70,9 @@ fn idle_edge() {
     facts::check_final_state(&cluster);
 }
 
-/// Starts a session, and uses it at one node after the other, in quick succession. A rejection is
-/// allowed only if nine tenths of the idle timeout have passed since the last accepted use.
-/// Returns the session also as the last successful response showed it, if there was one.
+/// Starts a session and authenticates it repeatedly, cycling through the nodes. Panics if it is
+/// rejected within 90% of the idle timeout after its last use. Returns the timeout, the session,
+/// and its last reported state, or `None` if it was never accepted.
 #[track_caller]
 fn used(
     client: &RecordingClient,

@@ -83,8 +83,7 @@ fn snapshots_are_built_once(cluster: &TestCluster) {
                 )
                 .done("a snapshot")
         };
-        // The follower is paused during the first request. So it does not know this request when
-        // the second one arrives.
+        // Pause the follower so that it hasn't seen the original request when the retry arrives.
         let leader = cluster.wait_leader();
         let follower = 1 + leader % 3;
         cluster.pause(follower);
@@ -123,8 +122,8 @@ fn start(client: &RecordingClient, node: u64, user: &str) -> Result<HttpAnswer, 
     }
 }
 
-/// Sends a start with its key to one node after the other until it is acknowledged. Returns the
-/// response and the number of tries.
+/// Retries a login on successive nodes until one acknowledges it. Returns the response and the
+/// number of attempts.
 fn start_until_done(client: &RecordingClient, first_node: u64, user: &str) -> (HttpAnswer, usize) {
     let mut tries = 0;
     let answer = wait_until("an acknowledged start", || {
@@ -137,8 +136,7 @@ fn start_until_done(client: &RecordingClient, first_node: u64, user: &str) -> (H
 #[track_caller]
 fn same_everywhere(cluster: &TestCluster, user: &str, first: &HttpAnswer) {
     let again = std::thread::scope(|scope| {
-        // On a busy machine the leader may change without a kill. A 503 means that nothing was
-        // done, so the start is sent again.
+        // A busy machine can trigger an election and a 503, which is safe to retry.
         let again = move |node| {
             wait_until("the first answer again", || {
                 start(&cluster.client("again"), node, user)

@@ -1,10 +1,9 @@
-//! A refresh is a read. Any number of concurrent refreshes succeed, and a node signs one new JWT
-//! for all of them.
+//! Refreshing a JWT requires no write. Concurrent refreshes all succeed and share one new JWT per
+//! node.
 //!
 //! 1. A session is started and its claims are changed, so that it needs a new JWT. Every node has
 //!    applied the change.
-//! 2. 200 clients refresh at the same moment, on three nodes, half of them by session token and
-//!    half by JWT.
+//! 2. 200 clients refresh concurrently on three nodes, half by session token and half by JWT.
 //! 3. Every response has a JWT with the new claims, and no node has signed more than once.
 
 use cluster_tests::client::RecordingClient;

@@ -71,8 +71,7 @@ fn policy_is_state() {
     let position = crate::change_policy(&cluster, 2, &json!({"jwt_ttl_seconds": 60}));
     let revoked = client.revoke_with_retry(3, &long);
     for node in 1..=3 {
-        // The position in the request below is that of the policy change, which is older than the
-        // revocation.
+        // The request below waits only for the policy change, which precedes the revocation.
         cluster.applied(node, revoked.index);
         let after = format!("/v1/revocations?after={}", long.position);
         let listed = client
@@ -114,15 +113,15 @@ fn a_lower_bound_binds(cluster: &TestCluster) {
             _ => Ok(()),
         },
     );
-    // The recorded history shows whether it stopped in time.
+    // Check that the follower stopped within the new bound.
     facts::none_later_than(cluster, 4_000);
     cluster.heal();
     crate::change_policy(cluster, leader, &json!({"max_staleness_ms": 8000}));
     cluster.all_fresh();
 }
 
-/// Each node changes a different setting several times without specifying a version. Then a change
-/// with an outdated version is rejected, and one with the current version is applied.
+/// Concurrent unconditional changes must all apply. A conditional change must specify the current
+/// version.
 fn changes_race(client: &RecordingClient) {
     let settings = [
         "leeway_seconds",

@@ -333,7 +333,7 @@ fn restore(cluster: &TestCluster, backup: &str) {
     cluster.all_fresh();
 }
 
-/// The verifier's first verdict while it is fresh.
+/// Verifies the session's JWT, retrying while the verifier is stale.
 fn verify(verifier: &ProxiedVerifier<'_>, session: &StartedSession) -> Result<(), Refused> {
     wait_until("the verifier is fresh", || {
         Some(verifier.try_it(session))

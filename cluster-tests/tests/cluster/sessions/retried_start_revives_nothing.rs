@@ -15,7 +15,7 @@ use cluster_tests::facts::{self, wait_until};
 use cluster_tests::http::HttpAnswer;
 use serde_json::{Value, json};
 
-/// The writes of this test, each with its own `Idempotency-Key`.
+/// Sends this test's writes, each with a fixed `Idempotency-Key`.
 struct IdempotentWrites {
     client: RecordingClient,
     session: String,
@@ -212,8 +212,8 @@ fn first_answers(
     );
 }
 
-/// A promotion is not part of the replicated state, but every node remembers its result under its
-/// key too.
+/// Checks that every node replays a promotion's result, even though promotions aren't state machine
+/// commands.
 #[track_caller]
 fn promoted_once(client: &RecordingClient, leader: u64) {
     let promote = |node| {
@@ -243,7 +243,7 @@ fn promoted_once(client: &RecordingClient, leader: u64) {
     }
 }
 
-/// The log puts simultaneous requests in an order. The later ones get the session of the first.
+/// The log orders concurrent duplicates, so they all return the session that the first one created.
 #[track_caller]
 fn one_of_three(cluster: &TestCluster) {
     let answers: Vec<HttpAnswer> = std::thread::scope(|scope| {

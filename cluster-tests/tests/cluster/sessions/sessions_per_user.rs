@@ -1,11 +1,11 @@
-//! The limit of sessions per user is exact in a cluster, because every node enforces it when it
-//! applies the log.
+//! The per-user session limit is exact across the cluster, because it is enforced when the log is
+//! applied.
 //!
-//! 1. The policy limits the sessions of a user. It is changed through a follower.
-//! 2. A hundred clients start a session of one user at the same time, on three nodes.
-//! 3. With `evict_oldest`, all starts are acknowledged and exactly the newest sessions remain, on
-//!    every node. With `refuse`, exactly as many starts are acknowledged as the limit allows.
-//! 4. A lower limit ends no session by itself. The next start brings the user down to the limit.
+//! 1. The limit is set through a follower.
+//! 2. A hundred clients concurrently log in as the same user on three nodes.
+//! 3. With `evict_oldest`, every login succeeds and only the newest sessions remain. With `refuse`,
+//!    logins beyond the limit fail.
+//! 4. Lowering the limit evicts nothing until the user's next login.
 
 use cluster_tests::client::RecordingClient;
 use cluster_tests::cluster::TestCluster;
@@ -93,7 +93,7 @@ fn starts_at_once(client: &RecordingClient, user: &str) -> Vec<HttpAnswer> {
     })
 }
 
-/// Starts a session outside the recorded history, whose rules know no evictions.
+/// Starts a session without recording it, because the history checker doesn't model evictions.
 fn start(client: &RecordingClient, node: u64, user: &str) -> HttpAnswer {
     client
         .ask(

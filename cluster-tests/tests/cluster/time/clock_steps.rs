@@ -5,9 +5,6 @@
 //!    back an hour. The first two sessions stay ended, and the third stays active.
 //! 3. The node with the incorrect clock restarts, and leadership moves. The sessions are
 //!    unaffected, and writes continue throughout.
-//!
-//! Many small steps of the leader's clock do not expire sessions, and a step does not change a
-//! certificate.
 
 use cluster_tests::client::{ReadLevel, StartedSession};
 use cluster_tests::cluster::{ClusterPlan, TestCluster};
@@ -94,8 +91,7 @@ fn wrong_clock_does_not_date_a_certificate() {
     });
 }
 
-/// Writes make the leader stamp log entries with its clock. The three sessions must not change by
-/// that.
+/// Asserts that the sessions keep their status while the leader timestamps new log entries.
 #[track_caller]
 fn still_so(
     cluster: &TestCluster,

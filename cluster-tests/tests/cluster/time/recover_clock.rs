@@ -1,27 +1,19 @@
 //! G5: an operator can accept a clock that the cluster does not trust, or reset a cluster time that
 //! is ahead. Neither action revives a session.
 //!
-//! - A cluster that was down for two months does not know the time at startup. It rejects every
-//!   session and reports how to fix the problem. After an operator accepts any one node's clock,
-//!   every node has the correct time and overdue sessions are expired.
-//! - After another two months, two of the three clocks are synchronized, so no operator is needed.
-//!   The same is true for a single node with a synchronized clock.
-//! - Two of three nodes return from an outage with clocks that disagree. Until the third node or an
-//!   operator decides, they serve no sessions and store only repairs. A node that kept running
-//!   knows the time without the third.
-//! - A cluster was formed with clocks ten years ahead. The repair is refused while the other nodes'
-//!   clocks are wrong, and takes one command once they are correct. Afterward, every session has
-//!   ended and every earlier JWT is rejected. New sessions have correct timestamps on every node,
-//!   even after restarts.
-//! - The same command runs while all nodes are down. The repair waits for the other nodes' clock
-//!   readings. A single node applies it before serving. A node that was already running abandons
-//!   the repair after a few seconds.
+//! - After a two-month outage, a cluster serves no sessions until an operator accepts one node's
+//!   clock. Overdue sessions then expire.
+//! - No operator is needed if a majority of the clocks are synchronized.
+//! - If two nodes restart with clocks that disagree, they apply only repairs until the third node
+//!   or an operator breaks the tie.
+//! - A cluster time that is ten years ahead can be reset once all clocks are correct. The reset
+//!   invalidates every existing session and JWT.
+//! - A reset requested while the cluster is down is applied at startup. A running node that can't
+//!   reach its peers abandons the reset after a few seconds.
 //! - One incorrect clock does not affect cluster time, even if it was wrong when the cluster first
 //!   started or belongs to the leader.
 //! - A single node ignores a clock step until an operator accepts it or the kernel has reported the
 //!   clock as synchronized for a minute.
-//! - Two nodes whose clocks are 11 s apart keep serving while the third is down.
-//! - A leader whose clock jumps by years transfers leadership.
 
 use cluster_tests::client::{ReadLevel, ReadOutcome, StartedSession};
 use cluster_tests::cluster::TestCluster;
@@ -33,7 +25,7 @@ use std::time::Duration;
 const DAY_MS: i64 = 24 * 3_600_000;
 const DECADE_MS: i64 = 10 * 365 * DAY_MS;
 
-/// Runs `curfew recover clock` on the machine of a node.
+/// Runs `curfew recover clock` against a node's data directory.
 fn recover(cluster: &TestCluster, node: u64, offset_ms: i64, arguments: &[&str]) -> Output {
     let mut command = Command::new(cluster_tests::binary::with_faults());
     command
@@ -53,7 +45,6 @@ fn recover(cluster: &TestCluster, node: u64, offset_ms: i64, arguments: &[&str])
     .expect("the command can be run")
 }
 
-/// A cluster that was formed while all clocks were ahead.
 fn formed_ahead(scenario: &str, nodes: u64, ahead_ms: i64) -> TestCluster {
     let cluster = TestCluster::planned(cluster_tests::cluster::ClusterPlan::new(scenario, nodes));
     (1..=nodes).for_each(|node| cluster.step_wall_clock(node, ahead_ms));
@@ -70,7 +61,7 @@ fn said(output: &Output) -> String {
     )
 }
 
-/// The detail of a node's condition `clock` if it does not hold, else `None`.
+/// Returns the detail of the node's `clock` readiness condition if it is failing.
 fn clock_condition(cluster: &TestCluster, node: u64) -> Option<String> {
     let ready = cluster.readyz(node).expect("the node answers");
     let condition = ready.body["conditions"]
@@ -83,7 +74,6 @@ fn clock_condition(cluster: &TestCluster, node: u64) -> Option<String> {
     (condition["ok"] == false).then(|| condition["detail"].as_str().unwrap_or_default().to_owned())
 }
 
-/// Starts a session, and returns the year of its start.
 fn year_of_a_start(cluster: &TestCluster, node: u64) -> String {
     let client = cluster.client("year");
     let started = client.start_with_retry(node, "clocks");
@@ -103,7 +93,7 @@ fn year_of_a_start(cluster: &TestCluster, node: u64) -> String {
         .collect()
 }
 
-/// The year that this machine's wall clock shows, moved by `offset_ms`.
+/// Returns the year at `offset_ms` from the current system time.
 fn year_at(offset_ms: i64) -> String {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime).tv_sec;
     let time = jiff::Timestamp::from_second(now + offset_ms / 1000).expect("a valid time");
@@ -193,8 +183,8 @@ fn operator_accepts_the_clock_after_long_outage() {
     facts::equal_digests(&cluster);
 }
 
-/// Waits until a node says that it does not know the time, and checks that it neither accepts nor
-/// starts a session.
+/// Waits until the node reports an unconfirmed clock, then asserts that it can't authenticate or
+/// start sessions.
 #[track_caller]
 fn refuses_sessions(cluster: &TestCluster, node: u64, session: &StartedSession) {
     let client = cluster.client("refused").without_retries();
@@ -242,7 +232,7 @@ fn third_clock_decides_after_an_outage() {
     };
     let (short, long) = (start(3_600), start(2_592_000));
     (1..=3).for_each(|node| cluster.kill(node));
-    // The cluster is off for a day, and the clock of node 1 stands still meanwhile.
+    // Simulate a one-day outage during which node 1's clock is stopped.
     (2..=3).for_each(|node| cluster.step_wall_clock(node, DAY_MS));
     (1..=2).for_each(|node| cluster.start(node));
     for node in 1..=2 {
@@ -295,7 +285,7 @@ fn operator_decides_between_two_clocks() {
         let wrong = (1..=2).find(|node| leads(&cluster, *node) == leader_is_wrong);
         let wrong = wrong.expect("one of two leads");
         let right = 3 - wrong;
-        // The other clock has never shown this time, so no earlier report of it can agree.
+        // The other node has never reported this time, so the clocks can't agree by accident.
         cluster.step_wall_clock(right, 0);
         let accepted = recover(&cluster, right, 0, &["--accept"]);
         assert!(accepted.status.success(), "{}", said(&accepted));
@@ -308,7 +298,7 @@ fn operator_decides_between_two_clocks() {
     }
 }
 
-/// No node reports a leader while the time is unknown, but the log names it.
+/// Reads the leader from node 1's log, because the API reports none while the time is unknown.
 fn leads(cluster: &TestCluster, node: u64) -> bool {
     let log = cluster.log(1);
     let last = log.rsplit("leader=").next();
@@ -351,7 +341,7 @@ fn cluster_time_is_set_back_ten_years() {
         .collect();
     let follower = cluster.follow_only(2, None);
 
-    // The clock of node 1 is right now, those of the others are still wrong.
+    // Correct only node 1's clock.
     cluster.step_wall_clock(1, 0);
     wait_until("what helps is named", || {
         match clock_condition(&cluster, 1) {
@@ -534,7 +524,7 @@ fn one_wrong_clock_moves_nothing() {
     facts::check_final_state(&cluster);
 }
 
-/// Makes a node the leader, and checks sessions and times on all nodes before and after.
+/// Transfers leadership to `leader`, checking sessions and time on all nodes before and after.
 #[track_caller]
 fn all_right_under(cluster: &TestCluster, leader: u64, session: &StartedSession) {
     let client = cluster.client("all-right");
@@ -611,7 +601,7 @@ fn single_node_follows_only_an_accepted_step() {
             .map(|_| ())
             .ok_or_else(|| "the wall is followed".to_owned())
     });
-    // Several voters would follow their common step after a second.
+    // With several voters, a step that they all share would be adopted after one second.
     facts::holds_for("the step is not followed", Duration::from_secs(2), || {
         clock_condition(&cluster, 1).is_some()
     });

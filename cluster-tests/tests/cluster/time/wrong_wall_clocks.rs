@@ -3,12 +3,9 @@
 //!
 //! 1. The policy sets a ten-second JWT lifetime. One verifier's clock is correct, one is ten
 //!    minutes slow, and one is ten minutes fast.
-//! 2. Sessions are created. The correct and slow verifiers accept the JWTs because they use the
-//!    time reported by the nodes. (The fast one treats them as expired because it cannot rule out
-//!    that the nodes are slow.) Half of the sessions are revoked, and all three verifiers store the
-//!    revocations.
-//! 3. Each verifier checks every JWT repeatedly until it has discarded all revocations. It never
-//!    accepts a revoked session or an expired JWT, even after discarding the revocation.
+//! 2. The correct and slow verifiers accept new JWTs. The fast one treats them as expired, because
+//!    it can't rule out that the nodes are slow. Half of the sessions are then revoked.
+//! 3. No verifier accepts a revoked or expired JWT, before or after pruning the revocations.
 //! 4. With one-hour JWTs, all three verifiers accept active sessions and reject revoked ones.
 //!
 //! G5: a new cluster does not adopt its first leader's clock.
@@ -32,8 +29,7 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// JWTs with a short life, and frequent heartbeats: a verifier forgets some revocations with each
-/// heartbeat.
+/// Short-lived JWTs and frequent heartbeats, because verifiers prune revocations on each heartbeat.
 const SHORT_LIVES: &str =
     "[policy]\njwt_ttl_seconds = 10\nleeway_seconds = 0\n[feed]\nheartbeat_ms = 100\n";
 const LIFE_US: u64 = 10_000_000;
@@ -111,7 +107,7 @@ fn forgotten_revocation_never_reopens_a_session() {
                         Err(format!("it has {remembered}"))
                     }
                 });
-                // The verifier may forget a revocation only when no JWT can need it.
+                // A revocation must be retained until every affected JWT has expired.
                 assert!(
                     cluster_tests::clock::now_us() > t1 + LIFE_US,
                     "{} forgot what a JWT could still need",
@@ -153,7 +149,7 @@ fn forgotten_revocation_never_reopens_a_session() {
 fn slow_first_leader_waits_for_other_clocks() {
     let cluster = TestCluster::planned(ClusterPlan::new("wrong_wall_clocks-form", 3));
     cluster.step_wall_clock(1, -HOUR_MS);
-    // Nodes 2 and 3 tell their clocks when they ask the leader for its read index.
+    // Block read index requests from nodes 2 and 3, which carry their clock readings.
     [2, 3]
         .into_iter()
         .for_each(|node| cluster.set_link(node, 1, LinkState::Cut));
@@ -199,9 +195,8 @@ fn slow_first_leader_waits_for_other_clocks() {
     facts::check_final_state(&cluster);
 }
 
-/// Fails if a verifier accepted the session's JWT later than the JWT lived. Its life is counted
-/// from a moment within the request that started the session. `iat` and `exp` are whole seconds,
-/// rounded down.
+/// Asserts that no verifier accepted the session's JWT after it expired. `iat` and `exp` are
+/// rounded down to whole seconds, so the JWT expires at most one TTL after the login returns.
 #[track_caller]
 fn not_after_its_life(lines: &[HistoryLine], session: &StartedSession) {
     use cluster_tests::history::Operation;

@@ -13,7 +13,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// How many streams one API key may have on a node.
+/// Maximum streams per API key on each node.
 const STREAMS_MAX: u64 = 8;
 const VERIFIERS: u64 = 12;
 

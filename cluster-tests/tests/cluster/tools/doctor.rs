@@ -17,7 +17,7 @@ use std::fs;
 use std::process::{Command, Output, Stdio};
 use test_support::redis::RedisClient;
 
-/// The default limit would need more memory than a small machine has, which is a finding too.
+/// The default session limit would trigger a low-memory finding on small machines.
 const SMALL: &str = "[policy]\nsessions_max = 10000";
 
 type Environment = Vec<(&'static str, String)>;
@@ -31,7 +31,7 @@ fn curfew(args: &[&str], environment: &Environment) -> Output {
     child.wait_with_output().expect("the program ends")
 }
 
-/// The machine of a node, without an API key.
+/// Returns the environment of a shell on the node's host, without an API key.
 fn beside(cluster: &TestCluster, node: u64) -> Environment {
     vec![(
         "CURFEW_ADMIN_URL",
@@ -47,7 +47,8 @@ fn operator(cluster: &TestCluster, node: u64) -> Environment {
     .concat()
 }
 
-/// Waits until a command ends with this code, and has these warnings and failures. Returns its JSON.
+/// Reruns a command until it exits with `code` and reports exactly the `expected` problems. Returns
+/// the JSON report.
 #[track_caller]
 fn finds(args: &[&str], environment: &Environment, code: i32, expected: &[&str]) -> Value {
     wait_until(&format!("{args:?} finds {expected:?}"), || {
@@ -124,7 +125,7 @@ fn one_node_reports_on_all() {
         let report = finds(DOCTOR, environment, 0, lacks).to_string();
         assert_eq!(report.matches("address_works").count(), 9, "{report}");
     }
-    // The cluster notes the first use of a key, and other entries may still be on their way.
+    // Retry, because a key's first use appends a log entry and other entries may be in flight.
     wait_until("a check leaves the log as it is", || {
         let logged = || cluster.metric(1, "curfew_raft_last_log_index");
         let before = logged();
@@ -234,7 +235,7 @@ fn plain_jwt_library_that_depends_on_one_node_is_reported() {
             200
         )
     };
-    // Neither Curfew's own verifiers nor an earlier run of `doctor` depend on one node.
+    // Key fetches by Curfew's verifiers or by `doctor` itself must not trigger the warning.
     fetch("/.well-known/jwks.json?alg=all");
     assert_eq!([is_reported(), is_reported()], [false; 2]);
     fetch("/.well-known/jwks.json");

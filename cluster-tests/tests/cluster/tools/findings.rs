@@ -10,7 +10,7 @@ use std::fs::{self};
 use std::process::Command;
 
 const HOUR_MS: i64 = 3_600_000;
-/// A peer protocol from before the cluster's CA.
+/// A peer protocol version that predates the cluster CA.
 const EARLIER: u64 = 20;
 
 fn restart(cluster: &TestCluster, node: u64) {

@@ -1,4 +1,4 @@
-//! The tools of operators and developers, on a real cluster.
+//! Tests operator and developer tools against a real cluster.
 
 mod bench;
 mod doctor;

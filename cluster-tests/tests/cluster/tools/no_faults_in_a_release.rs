@@ -33,7 +33,7 @@ fn a_release_has_no_faults() {
 }
 
 fn holds(program: &Path, name: &str) -> bool {
-    // In a debug build, a search of our own takes seconds.
+    // Use grep, because searching in an unoptimized build takes seconds.
     let mut grep = Command::new("grep");
     grep.args(["-qF", name]).arg(program).env("LC_ALL", "C");
     let status = binary::start(&mut grep).and_then(|mut it| it.wait());

@@ -4,13 +4,11 @@
 //! 1. A verifier follows the feed through proxies. Its other requests (acknowledgments, lists, and
 //!    keys) are never delayed.
 //! 2. The proxies start buffering the streams for ten seconds at a time, and a session is revoked.
-//! 3. After `max_staleness`, the verifier accepts neither the revoked session nor an active one. It
-//!    has received no newer messages and does not mistake delayed data for current data.
+//! 3. After `max_staleness`, the verifier is stale and accepts no sessions.
 //! 4. The proxies stop buffering. The verifier becomes fresh, accepts the active session, and
 //!    rejects the revoked one.
-//! 5. The streams lag increasingly, but are never silent long enough to trigger a reconnect.
-//!    Heartbeats older than the bound do not renew the lease, so a session revoked now is not
-//!    accepted beyond the bound, even though the revocation arrives late.
+//! 5. The streams lag increasingly without triggering a reconnect. Delayed heartbeats don't renew
+//!    the lease, so the staleness bound still holds.
 
 use crate::common::proxied_verifier::ProxiedVerifier;
 use cluster_tests::client::StartedSession;
@@ -25,13 +23,12 @@ use curfew_verifier::Refused;
 use std::time::Duration;
 
 const BUFFER_MS: u64 = 10_000;
-/// How fast the streams fall behind, in percent. What a node says one second after the beginning
-/// arrives after two seconds. So after twice `max_staleness`, the newest data is too old.
+/// Stream delay as a percentage of elapsed time. Data sent after one second arrives after two, so
+/// the newest data is stale once twice `max_staleness` has passed.
 const STRETCH: u64 = 100;
 const OLD: Duration = Duration::from_millis(2 * MAX_STALENESS_MS - 300);
-/// How long the verifier is asked: the ten seconds of the buffer, and a little more.
 const WATCHED: Duration = Duration::from_millis(BUFFER_MS + 1_500);
-/// The fewest verifications in a checked interval. This only keeps the check from being vacuous.
+/// Minimum verifications per checked interval, so that the check can't pass vacuously.
 const TRIES_MIN: usize = 20;
 
 #[test]
@@ -50,8 +47,7 @@ fn verifier_behind_a_buffer_becomes_stale() {
     let wanted = SharedSessions::these(&[good.clone(), bad.clone(), later.clone()]);
     tries::with_readers(vec![verifier.reader()], &wanted, || {
         verifier.set_streams(LinkState::BufferDown(BUFFER_MS));
-        // The verifier may have received what the nodes said before this moment, but nothing that
-        // they say later.
+        // Everything the nodes send from now on is buffered.
         let from = now_us();
         let revoked = client.revoke_with_retry(1, &bad);
         tries::wait_asked_for(&cluster, &[verifier.name()], WATCHED);
@@ -81,8 +77,8 @@ fn verifier_behind_a_buffer_becomes_stale() {
     facts::check_final_state(&cluster);
 }
 
-/// The delay of the stream grows all the time. A verifier that counted staleness from the arrival
-/// of a heartbeat would accept for longer and longer.
+/// Steadily increases the stream's delay. This catches a verifier that measures staleness from when
+/// a heartbeat arrives.
 #[track_caller]
 fn lags_behind(cluster: &TestCluster, verifier: &ProxiedVerifier<'_>, later: &StartedSession) {
     let client = cluster.client("later");
@@ -103,8 +99,7 @@ fn lags_behind(cluster: &TestCluster, verifier: &ProxiedVerifier<'_>, later: &St
     );
 }
 
-/// Fails if the verifier accepted a request that began within this time, or if there were too few
-/// requests.
+/// Asserts that the verifier handled enough requests in `from..until` and accepted none.
 #[track_caller]
 fn stale_in_time(lines: &[HistoryLine], verifier: &str, from: u64, until: u64) {
     let mut tries = lines

@@ -52,8 +52,8 @@ impl Services {
         }
     }
 
-    /// Asks the two HTTP services: actix-web with the JWT in the header, axum with the JWT in a
-    /// cookie.
+    /// Queries both HTTP services, passing the JWT in a header to actix-web and in a cookie to
+    /// axum.
     fn ask(&self, path: &str, jwt: &str) -> [HttpAnswer; 2] {
         let (bearer, cookie) = (
             format!("Bearer {jwt}"),
@@ -158,7 +158,8 @@ fn accepted(services: &Services, session: &StartedSession) {
     );
 }
 
-/// Asks until both services refuse. Fails if one accepts a request that began later than the bound.
+/// Polls until both services reject the session. Panics if either accepts it after the staleness
+/// bound.
 #[track_caller]
 fn refused(services: &Services, session: &StartedSession, acknowledged: u64) {
     let replies = wait_until("all services refuse", || {

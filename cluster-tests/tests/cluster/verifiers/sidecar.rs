@@ -145,8 +145,8 @@ fn accepted(sidecar: &ServiceProcess, session: &StartedSession) {
     );
 }
 
-/// Asks until the sidecar refuses on both routes. Fails if it accepts a request that began later
-/// than the bound.
+/// Polls until both routes reject the session. Panics if either accepts it after the staleness
+/// bound.
 #[track_caller]
 fn refused(sidecar: &ServiceProcess, session: &StartedSession, acknowledged: u64) {
     wait_until("the sidecar refuses", || {
@@ -180,7 +180,7 @@ fn refused(sidecar: &ServiceProcess, session: &StartedSession, acknowledged: u64
     });
 }
 
-/// Reads from the sidecar's metrics which node it follows.
+/// Returns the node that the sidecar follows, according to its metrics.
 #[track_caller]
 pub(crate) fn followed(cluster: &TestCluster, sidecar: &ServiceProcess) -> u64 {
     let metrics = sidecar.get("/metrics", &[]).text;

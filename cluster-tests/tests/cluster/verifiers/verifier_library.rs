@@ -1,15 +1,11 @@
 //! G3, G8: a service uses the verifier library with three real nodes.
 //!
-//! 1. A verifier follows the feed, becomes fresh, and accepts JWTs from every node. After a
-//!    revocation through one node, it rejects the session, and a watch on that session completes.
-//! 2. All but one of a user's sessions are revoked, and the verifier accepts the remaining one.
-//!    Then everything issued before a cutoff is revoked, and the verifier accepts what was issued
-//!    later.
-//! 3. The node it follows is killed, and later the leader. Each time, the verifier resumes from its
-//!    position on another node without a resync. It rejects a session revoked in the meantime and
-//!    accepts an active one.
-//! 4. The signing key is rotated, and the verifier immediately accepts JWTs from the new key. After
-//!    the new key is withdrawn, it rejects those JWTs and accepts those from the old key.
+//! 1. Revoking a session makes the verifier reject it and completes any watch on it.
+//! 2. User and cutoff revocations affect only the sessions they cover.
+//! 3. When its node or the leader is killed, the verifier resumes without a resync and misses no
+//!    revocations.
+//! 4. JWTs from a new signing key are accepted immediately, and rejected once that key is
+//!    withdrawn.
 //! 5. Dropping the verifier closes its stream, leaving the nodes with no subscribers.
 
 use cluster_tests::client::{RecordingClient, StartedSession, index_of};
@@ -22,14 +18,13 @@ use curfew_verifier::{Fact, Reason, Refused, Verifier};
 use serde_json::json;
 use std::sync::{Arc, Mutex};
 
-/// The issuer of a cluster whose settings name none.
+/// The default issuer.
 const ISSUER: &str = "http://127.0.0.1:7400";
-/// `max_staleness`, in microseconds. The verifier promises to refuse within it.
 const BOUND_US: u64 = MAX_STALENESS_MS * 1_000;
 
 const UNBROKEN: &str = "nothing panics while it is held";
 
-/// A verifier, and the facts that it has reported.
+/// A verifier and the events it has emitted.
 struct ObservedVerifier {
     verifier: Verifier,
     said: Arc<Mutex<Vec<Fact>>>,
@@ -124,8 +119,8 @@ impl ObservedVerifier {
         );
     }
 
-    /// Waits until the verifier refuses a JWT. Fails if it accepts the JWT in a call that began
-    /// later than `BOUND_US` after the acknowledgement.
+    /// Polls until the verifier rejects the JWT. Panics if it is accepted more than `max_staleness`
+    /// after the acknowledgment.
     #[track_caller]
     fn comes_to_refuse(&self, session: &StartedSession, acknowledged_us: u64, refused: &Refused) {
         loop {
@@ -260,7 +255,6 @@ fn url(cluster: &TestCluster, node: u64) -> String {
     format!("http://{}", cluster.api(node))
 }
 
-/// The node that the verifier follows.
 #[track_caller]
 fn followed(service: &ObservedVerifier, cluster: &TestCluster) -> u64 {
     wait_for("the verifier to follow a node", || {

@@ -7,10 +7,9 @@ use curfew_platform::clock::{BootTime, wait};
 use std::time::Duration;
 
 impl Hub {
-    /// Waits until every verifier that may hold a lease from this node has applied everything up to
-    /// `index`, but at most until `until`. This node must have published `index`. Returns a report
-    /// for a confirmation that started at `asked`. Many calls can wait at once: each wakes only
-    /// when the last verifier acknowledges or a lease ends.
+    /// Waits until every verifier that may hold a lease from this node has applied `index`, or
+    /// until `deadline`. The index must already be published. Concurrent calls are cheap, because
+    /// they wake only when the slowest verifier acknowledges or a lease expires.
     pub(crate) async fn confirm(
         &self,
         index: LogIndex,
@@ -33,7 +32,7 @@ impl Hub {
             let wake_at = match self.ack_status(needed, now) {
                 AckStatus::Complete => break,
                 AckStatus::Acks => {
-                    // Request acknowledgements even if this call cannot wait for them.
+                    // Request acknowledgments even if the deadline has already passed.
                     self.ask_for_acks(needed);
                     until
                 }

@@ -1,5 +1,5 @@
-//! Encodes the messages of the feed as Server-Sent Events, and each revocation as JSON: one flat
-//! object for every scope.
+//! Encodes feed messages as Server-Sent Events. Each revocation is a flat JSON object, regardless
+//! of its scope.
 
 use super::freshness_fields::FreshnessFields;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex};
 
-/// The reconnect delay for clients, milliseconds (`retry:`).
+/// The client's reconnect delay, sent in the `retry:` field.
 const RETRY_MS: u64 = 1_000;
 
 /// An encoded message. Its `id:` line comes first, so that the same bytes can be sent without it.
@@ -26,13 +26,12 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    /// The complete message.
     pub(super) fn with_id(&self) -> Bytes {
         self.bytes.clone()
     }
 
-    /// The message without its id, for a client whose position is higher than the id. The id would
-    /// move the client back.
+    /// Returns the message without its ID, so that it does not rewind a client that is already past
+    /// that position.
     pub(super) fn without_id(&self) -> Bytes {
         self.bytes.slice(self.id_len..)
     }
@@ -64,7 +63,7 @@ pub fn event(name: &str, data: &impl Serialize) -> Bytes {
     Frame::new(None, name, data).with_id()
 }
 
-/// The data of `hello`, the first message of every stream.
+/// The payload of `hello`, the first event on every stream.
 #[derive(Serialize)]
 pub(super) struct HelloData<'a> {
     pub(super) subscriber: &'a str,
@@ -76,9 +75,9 @@ pub(super) struct HelloData<'a> {
     pub(super) freshness_fields: FreshnessFields,
 }
 
-/// The first message, with the reconnect delay. It has no id if a `resync` follows: if the
-/// connection breaks between the two, the client must not resume from a position that hides what it
-/// missed.
+/// Encodes the `hello` event and the reconnect delay. `id` must be `None` if a `resync` follows.
+/// Otherwise, a client that disconnects between the two events would resume from the new position
+/// and skip revocations.
 pub(super) fn hello(id: Option<LogIndex>, hello: &HelloData<'_>) -> Bytes {
     let id = id.map(|index| Position {
         cluster: hello.cluster.0,
@@ -90,16 +89,15 @@ pub(super) fn hello(id: Option<LogIndex>, hello: &HelloData<'_>) -> Bytes {
         .into()
 }
 
-/// The data of the event `revocation`.
+/// The payload of a `revocation` event.
 #[derive(Serialize, Deserialize)]
 pub struct RevocationData<Revocations> {
-    /// The index of the log entry.
     pub index: LogIndex,
-    /// Its revocations, each a [`RevocationShape`].
+    /// The log entry's revocations, each a [`RevocationView`].
     pub revocations: Revocations,
 }
 
-/// All revocations of one log entry.
+/// Encodes all revocations in a log entry as one event.
 pub(super) fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
     let id = Position {
         cluster,
@@ -115,14 +113,14 @@ pub(super) fn revocation(cluster: ClusterId, entry: &RevocationEntry) -> Frame {
     )
 }
 
-/// The message of one log entry, for all subscribers. The forms for applications are encoded once,
-/// when the first subscriber needs them.
+/// The encoded frames for one log entry, shared by all subscribers. Each application's redacted
+/// frame is encoded on first use and cached.
 #[derive(Debug)]
 pub(super) struct RevocationFrames {
     cluster: ClusterId,
     entry: Arc<RevocationEntry>,
     whole: Frame,
-    /// `None` stands for all applications that the entry does not concern.
+    /// Applications that the entry does not affect share the key `None`.
     of_applications: Mutex<Vec<(Option<UserGroup>, Frame)>>,
 }
 
@@ -136,7 +134,8 @@ impl RevocationFrames {
         }
     }
 
-    /// The message for a subscriber that may know only these users; `None`: all users.
+    /// Returns the frame for a subscriber restricted to `users`, or the unredacted frame if `users`
+    /// is `None`.
     pub(super) fn seen_by(&self, users: Option<UserGroup>) -> Bytes {
         let Some(users) = users else {
             return self.whole.with_id();
@@ -155,7 +154,6 @@ impl RevocationFrames {
     }
 }
 
-/// A heartbeat.
 pub(super) fn heartbeat(cluster: ClusterId, freshness_fields: &FreshnessFields) -> Frame {
     Frame::new(
         Some(Position {
@@ -167,15 +165,15 @@ pub(super) fn heartbeat(cluster: ClusterId, freshness_fields: &FreshnessFields) 
     )
 }
 
-/// Tells subscribers that the signing key or the published keys have changed.
+/// Encodes the event that announces a change to the signing key or the published keys.
 pub(super) fn keys() -> Frame {
     #[derive(Serialize)]
     struct KeysData {}
     Frame::new(None, "keys", &KeysData {})
 }
 
-/// Asks for the acknowledgement of everything up to this index. It has no id, because it contains
-/// nothing new.
+/// Encodes a request to acknowledge everything up to `index`. The event has no ID, because it does
+/// not advance the client's position.
 pub(super) fn confirm(index: LogIndex) -> Frame {
     #[derive(Serialize)]
     struct ConfirmData {
@@ -184,8 +182,9 @@ pub(super) fn confirm(index: LogIndex) -> Frame {
     Frame::new(None, "confirm", &ConfirmData { index })
 }
 
-/// Tells the client that its position cannot be served, and where the stream continues. It has no
-/// id: only a client that has read this message may change its position.
+/// Encodes the event that moves a client to a new position when the stream cannot resume from the
+/// old one. It has no ID, because the client must not change its position without handling the
+/// event.
 pub(super) fn resync(cluster: ClusterId, index: LogIndex) -> Bytes {
     #[derive(Serialize)]
     struct ResyncData {
@@ -209,7 +208,6 @@ pub struct ListedRevocation {
 }
 
 impl ListedRevocation {
-    /// All revocations of an entry, in its order.
     pub(super) fn all(entry: &Arc<RevocationEntry>) -> impl Iterator<Item = Self> + '_ {
         (0..entry.revocations.len()).map(|nth| Self {
             entry: entry.clone(),
@@ -217,7 +215,6 @@ impl ListedRevocation {
         })
     }
 
-    /// The index of the log entry with this revocation.
     #[cfg(test)]
     pub(super) fn index(&self) -> LogIndex {
         self.entry.index
@@ -278,7 +275,6 @@ pub struct RevocationShape<'a> {
 }
 
 impl<'a> RevocationShape<'a> {
-    /// One revocation of an entry.
     #[must_use]
     pub fn new(entry: &RevocationEntry, revocation: &'a Revocation) -> Self {
         let reason = revocation.reason.as_deref();

@@ -7,22 +7,19 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What the node knows about its own freshness at one moment.
+/// The node's freshness at one point in time.
 ///
-/// Two orderings matter. Take `reading` before the other members. And if the node became fresh by
-/// applying entries up to some index, call [`Hub::publish`](super::Hub::publish) for that index
-/// first. Otherwise a heartbeat would renew the lease of a verifier that has not received these
-/// revocations.
+/// Take `reading` before sampling the other fields. If the node became fresh by applying entries,
+/// call [`Hub::publish`](super::Hub::publish) for those entries first. Otherwise, a heartbeat could
+/// renew the lease of a verifier that has not received their revocations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeartbeatFacts {
-    /// The clock, read before the other members.
     pub reading: ClockReading,
-    /// Whether the node may answer reads from its local state.
+    /// Whether the node may serve reads from its local state.
     pub fresh: bool,
-    /// The age of the node's data at `reading`, milliseconds, rounded up. A value above the age of
-    /// the boot clock means that the node was never fresh.
+    /// The age of the node's data at `reading`, rounded up. A value greater than the boot clock
+    /// reading means that the node has never been fresh.
     pub staleness_ms: u64,
-    /// The `max_staleness` of the policy, milliseconds.
     pub max_staleness_ms: u64,
     /// Cluster time.
     pub now: Timestamp,
@@ -50,7 +47,7 @@ pub struct FreshnessFields {
 }
 
 impl HeartbeatFacts {
-    /// The facts before the first heartbeat: not fresh, and as stale as the hub is old.
+    /// Returns the placeholder used until the first heartbeat. It reports the node as not fresh.
     #[must_use]
     pub fn unknown(reading: ClockReading, max_staleness_ms: u64, now: Timestamp) -> Self {
         Self {
@@ -62,8 +59,9 @@ impl HeartbeatFacts {
         }
     }
 
-    /// Lowers the bound to the current policy's. Data sampled before the cluster formed has the
-    /// default bound, and no confirmation would wait for a lease of that length (G4).
+    /// Caps `max_staleness_ms` at the current policy's value. A sample taken before the cluster
+    /// formed has the default value, which could grant a longer lease than confirmations wait for
+    /// (G4).
     pub(super) fn within(self, max_staleness_ms: u64) -> Self {
         Self {
             max_staleness_ms: self.max_staleness_ms.min(max_staleness_ms),
@@ -71,19 +69,18 @@ impl HeartbeatFacts {
         }
     }
 
-    /// The time on the boot clock up to which the node knows everything, milliseconds, rounded
-    /// down.
+    /// Returns the boot clock time at which the node was last known to be up to date, rounded down.
     fn fresh_as_of_ms(&self) -> u64 {
         (self.reading.boot.0 / 1000).saturating_sub(self.staleness_ms)
     }
 
-    /// Estimates cluster time at a later moment from these facts.
+    /// Extrapolates cluster time to a later boot clock reading.
     pub(super) fn now_at(&self, boot: BootTime) -> Timestamp {
         self.now.plus_ms(boot.ms_since(self.reading.boot))
     }
 
-    /// The values for a heartbeat. `t_ms` is rounded down, so that a client never assumes more
-    /// freshness than there is.
+    /// Returns the fields for a heartbeat. `t_ms` is rounded down so that clients never
+    /// overestimate freshness.
     #[must_use]
     pub fn heartbeat(&self, index: LogIndex, boot: &Arc<str>) -> FreshnessFields {
         let Self {
@@ -94,8 +91,7 @@ impl HeartbeatFacts {
             ..
         } = *self;
         let t_ms = reading.boot.0 / 1000;
-        // This limits the staleness to the age of the boot clock, also for a node that was never
-        // fresh.
+        // Caps the staleness at `t_ms`, even if the node has never been fresh.
         let staleness_ms = t_ms - self.fresh_as_of_ms();
         FreshnessFields {
             index,
@@ -108,8 +104,9 @@ impl HeartbeatFacts {
         }
     }
 
-    /// The values at a later reading. The caller subtracts `t_ms` as an anchor, so it is rounded
-    /// up. The staleness grows by the same amount, so both uses stay on the safe side.
+    /// Extrapolates the fields to a later clock reading. `t_ms` is rounded up because the client
+    /// subtracts it to compute its clock anchor. The staleness grows by the same amount, so both
+    /// values remain conservative.
     #[must_use]
     pub fn at(&self, reading: ClockReading, index: LogIndex, boot: &Arc<str>) -> FreshnessFields {
         let t_ms = reading.boot.0.div_ceil(1000);

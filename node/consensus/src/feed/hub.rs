@@ -24,13 +24,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::watch;
 
-/// The feed's settings and limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FeedLimits {
     /// This node's ID. It is embedded in subscriber IDs so that any node can forward an
     /// acknowledgment to this one.
     pub node_id: NodeId,
-    /// The interval between calls to [`Hub::beat`], in milliseconds. It is reported to subscribers.
+    /// The interval between calls to [`Hub::publish_heartbeat`], as reported to subscribers.
     pub heartbeat_ms: u64,
     /// The ring's capacity in frames. A stream that falls further behind reads from the state.
     pub subscriber_queue_max: usize,
@@ -40,7 +39,6 @@ pub struct FeedLimits {
     pub streams_per_key_max: usize,
 }
 
-/// Counters and gauges of the hub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HubStats {
     /// Open streams.
@@ -86,7 +84,7 @@ struct HubParts {
 }
 
 struct HubState {
-    /// The last published index. Everything up to this index is in the ring or in the state.
+    /// Every revocation up to this index is in the ring or in the state.
     reported: LogIndex,
     /// The index of the last known signing key change. Changes from before this process started are
     /// unknown, so the initial value is the first published index.
@@ -112,9 +110,9 @@ struct HubState {
 }
 
 impl HubState {
-    /// Stores the latest heartbeat data. Data sampled before cluster time was set back still
-    /// contains the later, incorrect time. It is clamped here, because the revocation list would
-    /// otherwise omit revocations that verifiers still need.
+    /// Stores the latest sample. A sample taken before cluster time was set back still contains the
+    /// later, incorrect time. It is clamped here, because the revocation list would otherwise omit
+    /// revocations that verifiers still need.
     fn know(&mut self, facts: HeartbeatFacts) {
         self.caught_up = self.caught_up.or(facts.fresh.then_some(self.reported));
         self.facts = match self.set_back {
@@ -135,12 +133,11 @@ struct HubCounts {
     resyncs: AtomicU64,
 }
 
-/// The result of reading the ring.
 pub(super) enum Look {
     /// The next items, or none if the stream is up to date.
     Items(Vec<RingItem>),
     /// The ring has already dropped the next items. The stream must read the state up to this
-    /// index, then continue from this position in the ring.
+    /// index, then continue from this ring offset.
     Overtaken(LogIndex, Place),
 }
 
@@ -421,16 +418,15 @@ impl Hub {
         self.0.wake.subscribe()
     }
 
-    /// The interval between heartbeats, in milliseconds.
     #[must_use]
     pub fn heartbeat_ms(&self) -> u64 {
         self.0.settings.heartbeat_ms
     }
 
-    /// Returns the index that must be published before a subscriber may be told that the node is
-    /// fresh. A verifier that accepts JWTs while stale gets no lease until the replicated state
-    /// records that mode for its API key, so that every node can report it (G4). Returns `None` if
-    /// the mode is not recorded yet.
+    /// Returns the index that must be published before the node may report itself as fresh to a
+    /// subscriber. A verifier that accepts JWTs while stale gets no lease until the replicated
+    /// state records that mode for its API key, so that every node can report it (G4). Returns
+    /// `None` if the mode is not recorded yet.
     pub(super) fn fresh_from(
         &self,
         key_name: &str,
@@ -446,11 +442,11 @@ impl Hub {
             .map(|_| state.last_applied())
     }
 
-    /// Records that a subscriber applied everything up to `index`, `held_ms` ago according to its
-    /// own clock.
+    /// Records that a subscriber has applied everything up to `index`. `ack_delay_ms` is how long
+    /// the subscriber waited before acknowledging.
     ///
     /// # Errors
-    /// This API key has no such stream on this node, or `index` has not been published.
+    /// Fails if the API key has no such stream on this node, or if `index` has not been published.
     pub(crate) fn ack(
         &self,
         subscriber: &str,
@@ -508,13 +504,11 @@ impl Hub {
         inner.facts.at(reading, inner.reported, &self.0.boot)
     }
 
-    /// The last published index.
     #[must_use]
     pub fn reported(&self) -> LogIndex {
         self.lock().reported
     }
 
-    /// Returns the current statistics.
     #[must_use]
     pub fn stats(&self) -> HubStats {
         let inner = self.lock();
@@ -570,7 +564,7 @@ impl Hub {
         self.note_lowest(&inner);
     }
 
-    /// The largest `max_staleness` that a lease may rely on at `now`, in milliseconds.
+    /// Returns the largest `max_staleness` that a lease may rely on at `now`.
     #[must_use]
     pub(crate) fn lease_bound_ms(&self, now: BootTime) -> u64 {
         let earlier_ms = {
@@ -623,15 +617,15 @@ impl Hub {
         }
     }
 
-    /// Returns two counts of verifiers with an open stream: those that reject JWTs or ask a node
-    /// while stale, and those that accept JWTs while stale.
+    /// Counts the connected verifiers as `(bounded, unbounded)`. Unbounded verifiers accept JWTs
+    /// while stale.
     #[must_use]
     pub(crate) fn followers(&self) -> (u64, u64) {
         self.lock().leases.followers()
     }
 
-    /// The number of verifiers with an open stream that do not support session changes. They keep
-    /// accepting a changed session's older JWTs until those expire.
+    /// Counts the connected verifiers that do not support session changes. They keep accepting a
+    /// changed session's older JWTs until those expire.
     #[must_use]
     pub(crate) fn without_changes(&self) -> u64 {
         let inner = self.lock();
@@ -650,7 +644,7 @@ impl Hub {
         &self.0.clock
     }
 
-    /// Returns at most `max` items starting at `place`. Takes no lock if there is nothing new,
+    /// Returns at most `max` items starting at `offset`. Takes no lock if there is nothing new,
     /// which is the common case because every delivery is followed by another call.
     pub(super) fn items_from(&self, place: Place, max: usize) -> Look {
         if self.0.head.is_at(place) {
@@ -673,7 +667,7 @@ impl Hub {
         (inner.reported, inner.ring.head())
     }
 
-    /// The index for which a caller is waiting for acknowledgments, if any. A stream that skipped
+    /// Returns the index that a pending confirmation is waiting for, if any. A stream that skipped
     /// frames needs this because it may have missed the `confirm` frame.
     pub(super) fn confirming(&self) -> Option<LogIndex> {
         let waiting = self.0.lowest.receiver_count() > 0;

@@ -15,19 +15,19 @@ use curfew_platform::clock::{BootTime, DRIFT_PPM};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// Default number of closed streams to remember. Beyond that, the node cannot list all leases for a
-/// while, and confirmations wait for the timer.
+/// The default limit on tracked closed streams. If it is exceeded, the lease table is temporarily
+/// incomplete and confirmations wait for the timer.
 pub const GONE_MAX: usize = 16_384;
-/// Number of closed streams to remember whose verifiers accept while stale. Beyond that, the stream
-/// whose time ends first is dropped, and for a while the node cannot list all such verifiers. No
-/// confirmation waits for them.
+/// The limit on tracked closed streams of unbounded verifiers, which accept JWTs while stale. If it
+/// is exceeded, the entry that expires first is evicted, and reports are incomplete until it would
+/// have expired. Confirmations never wait for these streams.
 pub(crate) const ACCEPTING_MAX: usize = 4_096;
-/// Maximum number of rows in a report, separately for bounded and unbounded verifiers; the totals
-/// include all.
+/// The row limit of a report, applied separately to bounded and unbounded verifiers. It does not
+/// affect the totals.
 pub(crate) const ROWS_MAX: usize = 16;
 
-/// The longest time that a lease under this `max_staleness` can last, milliseconds, including the
-/// allowed drift of both clocks.
+/// Returns the maximum lease duration for a given `max_staleness`, allowing for drift in both
+/// clocks.
 #[must_use]
 pub fn lease_ms(max_staleness_ms: u64) -> u64 {
     max_staleness_ms.saturating_add(max_staleness_ms.div_ceil(1_000_000 / (2 * DRIFT_PPM)))
@@ -41,18 +41,18 @@ pub struct Leases {
     open: HashMap<String, LeaseHolder>,
     /// The number of open streams per acknowledged index.
     acked: BTreeMap<LogIndex, usize>,
-    /// Closed streams, by the end of their last lease.
+    /// Closed streams of bounded verifiers, ordered by lease expiry.
     gone: BTreeMap<LeaseEnd, LeaseHolder>,
-    /// Closed streams of verifiers that accept while stale, by the time when they stop accepting.
+    /// Closed streams of unbounded verifiers, ordered by when they stop accepting JWTs.
     accepting: BTreeMap<LeaseEnd, LeaseHolder>,
     closed: u64,
-    /// Until this time `accepting` is incomplete, because an entry was dropped for lack of room.
+    /// `closed_unbounded` is incomplete until this time because of an eviction.
     accepting_forgotten_until: BootTime,
-    /// Until this time `gone` is incomplete, because an entry was dropped for lack of room.
+    /// `closed_bounded` is incomplete until this time because of an eviction.
     forgotten_until: BootTime,
 }
 
-/// The end of a lease, and a number that makes equal ends distinct.
+/// A lease's expiry time, with a sequence number to break ties.
 type LeaseEnd = (BootTime, u64);
 
 #[derive(Clone, Debug)]
@@ -66,52 +66,50 @@ struct LeaseHolder {
 /// Whether every verifier has applied an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AckStatus {
-    /// No verifier that followed this node can accept the revoked session any more.
+    /// No current or former subscriber can still accept the revoked session.
     Complete,
     /// A verifier with an open stream has not acknowledged the entry.
     Acks,
-    /// The status is unknown until this time, because new streams may still open.
+    /// A disconnected or unknown verifier may hold a lease until this time. Check again then,
+    /// because new streams may have opened.
     Until(BootTime),
 }
 
-/// Why a node cannot list all leases.
+/// The reason a node cannot account for every lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaseCountUnknown {
-    /// The process is younger than a lease: its predecessor may have given leases that have not
-    /// expired.
+    /// The node started so recently that leases granted before the restart may still be valid.
     Young,
-    /// More streams closed at once than the node remembers.
+    /// Too many streams closed at once, so some of their leases were evicted from the table.
     Forgotten,
 }
 
-/// Why a verifier does not count as having acknowledged.
+/// The status of a verifier that has not acknowledged a revocation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Why {
-    /// Its stream is open, but it has not acknowledged.
+    /// The stream is still open.
     Silent,
-    /// Its stream has closed, and its last lease may still be valid.
+    /// The stream has closed, but the lease may still be valid.
     Gone,
-    /// Its stream has closed, and its last lease expired during the confirmation.
+    /// The stream has closed, and the lease expired during the confirmation.
     Expired,
 }
 
-/// The verifiers of one API key that have not acknowledged for the same reason.
+/// Verifiers with a missing acknowledgment, grouped by API key and reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WaitingVerifiers {
-    /// The name of their API key.
     pub key_name: String,
-    /// Why they have not acknowledged.
     pub why: Why,
-    /// How long they accept while stale, seconds. No wait covers these verifiers.
+    /// How long the verifiers accept JWTs while stale. If set, waiting for their leases to expire
+    /// is not enough.
     pub accept_seconds: Option<u64>,
-    /// The number of verifiers.
     pub verifiers: u64,
 }
 
-/// The state of a confirmation. Each verifier counts in exactly one of the four numbers.
+/// The progress of a confirmation. Each verifier is counted in only one of the four totals.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Report {
-    /// Whether there is no verifier to wait for.
+    /// True if no verifiers remain to wait for.
     pub complete: bool,
     /// Verifiers that have applied the entry.
     pub acked: u64,
@@ -119,23 +117,22 @@ pub struct Report {
     pub waiting: u64,
     /// Verifiers whose lease expired during the confirmation.
     pub expired: u64,
-    /// Verifiers that have not acknowledged and accept while stale: no wait is long enough.
+    /// Verifiers that have not acknowledged and keep accepting JWTs after their lease expires.
     pub unbounded: u64,
-    /// Why there may be more verifiers.
+    /// Set if the totals may be missing some verifiers.
     pub doubt: Option<LeaseCountUnknown>,
-    /// For how long this node has known all verifiers that accept while stale, milliseconds; 0
-    /// while some are forgotten.
+    /// How long this node has been tracking unbounded verifiers, or 0 if an eviction has left the
+    /// list incomplete.
     pub accepting_known_ms: u64,
-    /// The published index when this process first became fresh. No earlier process on this node
-    /// had published more. The highest possible index until then.
+    /// The published index when this process first became fresh, or `LogIndex::MAX` until then. The
+    /// node cannot have published a higher index before it restarted.
     pub caught_up: LogIndex,
-    /// The verifiers that have not acknowledged, by API key; at most `ROWS_MAX` rows of either
-    /// kind.
+    /// The verifiers that have not acknowledged, grouped by API key and limited by `ROWS_MAX`.
     pub rows: Vec<WaitingVerifiers>,
 }
 
 impl Leases {
-    /// Creates the leases of a process that started at `started`.
+    /// Creates an empty table. `started_at` is the process start time.
     #[must_use]
     pub fn new(started: BootTime, gone_max: usize) -> Self {
         let (open, acked, gone, accepting) = (
@@ -158,8 +155,8 @@ impl Leases {
         }
     }
 
-    /// Adds the open stream of a verifier. Its start position says that the verifier has applied
-    /// everything up to `has`; 0 if this node cannot use that position.
+    /// Registers a verifier's stream. `start_index` is the index that the verifier has already
+    /// applied, or 0 if this node cannot resume from its position.
     pub fn open(
         &mut self,
         subscriber: &str,
@@ -185,8 +182,7 @@ impl Leases {
         );
     }
 
-    /// The number of verifiers with an open stream: first those that refuse or ask while stale,
-    /// then those that accept.
+    /// Counts the connected verifiers as `(bounded, unbounded)`.
     #[must_use]
     pub(crate) fn followers(&self) -> (u64, u64) {
         let accepting = self
@@ -197,8 +193,8 @@ impl Leases {
         ((self.open.len() - accepting) as u64, accepting as u64)
     }
 
-    /// Records that a verifier has applied everything up to `index`; a lower index changes nothing.
-    /// Returns the previous index, or `None` if it has no open stream.
+    /// Advances a verifier's acknowledged index, ignoring lower values. Returns the previous index,
+    /// or `None` if the stream is not open.
     pub fn ack(&mut self, subscriber: &str, index: LogIndex) -> Option<LogIndex> {
         let holder = self.open.get_mut(subscriber)?;
         let before = holder.acked;
@@ -210,8 +206,8 @@ impl Leases {
         Some(before)
     }
 
-    /// Moves a stream to the closed ones. All writes to it were before `now`, so the verifier can
-    /// be fresh for at most one lease after `now`, under the largest `max_staleness` in force.
+    /// Marks a stream as closed. The verifier's lease can no longer be renewed, so it expires at
+    /// most one lease duration after `now`. `max_staleness_ms` must be the largest bound in effect.
     pub fn close(&mut self, subscriber: &str, now: BootTime, max_staleness_ms: u64) {
         let Some(holder) = self.open.remove(subscriber) else {
             return;
@@ -233,8 +229,8 @@ impl Leases {
                 self.accepting_forgotten_until = self.accepting_forgotten_until.max(dropped);
             }
         } else {
-            // Keep an expired lease for one more lease time: a confirmation that started before its
-            // end reports it.
+            // Retain expired leases for one more lease duration, so that confirmations in progress
+            // can still report them.
             sweep(&mut self.gone, now, lease_ms);
             self.gone.insert(ends, holder);
             if let Some(dropped) = drop_first(&mut self.gone, self.gone_max) {
@@ -243,16 +239,16 @@ impl Leases {
         }
     }
 
-    /// The lowest index that an open stream has acknowledged; the highest possible index if no
-    /// stream is open. While it does not change, no wait for acknowledgements can end.
+    /// Returns the lowest index acknowledged on any open stream, or `LogIndex::MAX` if none is
+    /// open. Callers waiting for acknowledgments only need to wake when this changes.
     #[must_use]
     pub(crate) fn lowest(&self) -> LogIndex {
         self.acked.keys().next().copied().unwrap_or(LogIndex::MAX)
     }
 
-    /// Whether a verifier may accept at `now` a session that was revoked up to `needed`. `needed`
-    /// is the last log entry with revocations that the confirmation covers; `max_staleness_ms` is
-    /// the largest bound in force.
+    /// Checks whether any verifier may still accept a session revoked at or before
+    /// `required_index`, the last revocation that the confirmation covers. `max_staleness_ms` must
+    /// be the largest bound in effect.
     #[must_use]
     pub fn ack_status(&self, needed: LogIndex, now: BootTime, max_staleness_ms: u64) -> AckStatus {
         if self.lowest() < needed {
@@ -268,8 +264,7 @@ impl Leases {
         }
     }
 
-    /// Like [`Self::ack_status`], with numbers and names, for a confirmation that started at
-    /// `asked`.
+    /// Like [`Self::ack_status`], but includes verifier counts and API key names.
     #[must_use]
     pub(crate) fn report(
         &self,
@@ -301,7 +296,8 @@ impl Leases {
         let mut rows: BTreeMap<(&str, Why, Option<u64>), u64> = BTreeMap::new();
         for (why, holder) in open.chain(gone).chain(accepting) {
             if holder.acked >= needed {
-                // A verifier that connected after `asked` already counts by its earlier stream.
+                // A verifier that connected after the request is already counted under its previous
+                // stream.
                 report.acked += u64::from(holder.opened <= asked);
                 continue;
             }
@@ -323,8 +319,8 @@ impl Leases {
                     verifiers,
                 }
             };
-        // Put the unbounded verifiers first and give them their own limit, because no wait covers
-        // them.
+        // List unbounded verifiers first, with a separate limit, because waiting does not stop them
+        // from accepting the session.
         let (unbounded, others): (Vec<_>, Vec<_>) = rows
             .into_iter()
             .partition(|((_, _, accept_seconds), _)| accept_seconds.is_some());
@@ -336,7 +332,7 @@ impl Leases {
         report
     }
 
-    /// The time from which on every lease is known.
+    /// Returns the time until which leases missing from the table may still be valid.
     fn known_from(&self, max_staleness_ms: u64) -> BootTime {
         self.started
             .plus_ms(lease_ms(max_staleness_ms))
@@ -352,7 +348,6 @@ impl Leases {
     }
 }
 
-/// The entries that end after `moment`.
 fn ending_after(
     gone: &BTreeMap<LeaseEnd, LeaseHolder>,
     moment: BootTime,
@@ -369,7 +364,7 @@ fn one_less(counts: &mut BTreeMap<LogIndex, usize>, index: LogIndex) {
     }
 }
 
-/// Drops the entries that ended at least `keep_ms` ago.
+/// Removes the leases that expired at least `retention_ms` ago.
 fn sweep(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, now: BootTime, keep_ms: u64) {
     while gone
         .first_key_value()
@@ -379,7 +374,7 @@ fn sweep(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, now: BootTime, keep_ms: u64
     }
 }
 
-/// If there are more than `max` entries, drops the one that ends first and returns its end.
+/// If there are more than `max` leases, evicts the one that expires first and returns its expiry.
 fn drop_first(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, max: usize) -> Option<BootTime> {
     if gone.len() <= max {
         None
@@ -388,24 +383,23 @@ fn drop_first(gone: &mut BTreeMap<LeaseEnd, LeaseHolder>, max: usize) -> Option<
     }
 }
 
-// The replicated state also remembers earlier policies, but by cluster time, which an operator or a
-// majority of clocks can change. A lease under an earlier, larger bound lasts by boot clocks. So
-// this node records for each earlier bound when the last lease under it ends.
+// The replicated state also records previous policies, but in cluster time, which an operator or a
+// majority of clocks can change. Leases are measured on boot clocks, so each node separately tracks
+// when the leases granted under each previous bound expire.
 
-/// Number of earlier bounds that are kept apart. Beyond that, the two oldest are merged into the
-/// larger bound and the later end.
+/// Maximum number of previous bounds to track. Beyond that, the two oldest are merged, keeping the
+/// larger bound and the later expiry.
 const PAST_MAX: usize = 16;
 
-/// The bound in force, and the earlier bounds that a lease may still rely on.
+/// The current `max_staleness`, and previous values that a lease may still rely on.
 #[derive(Clone, Debug)]
 pub struct StalenessBounds {
     present_ms: u64,
-    /// Earlier bounds, oldest first, each with the end of the last lease under it.
+    /// Previous bounds, oldest first, each paired with the expiry of its last lease.
     past: Vec<(u64, BootTime)>,
 }
 
 impl StalenessBounds {
-    /// Starts with the bound in force at the start of the process.
     #[must_use]
     pub fn new(max_staleness_ms: u64) -> Self {
         Self {
@@ -414,7 +408,7 @@ impl StalenessBounds {
         }
     }
 
-    /// Records the bound in force; the previous one ends `now`.
+    /// Replaces the current bound as of `now`.
     pub fn note(&mut self, max_staleness_ms: u64, now: BootTime) {
         self.past.retain(|(_, until)| *until > now);
         if max_staleness_ms == self.present_ms {
@@ -429,7 +423,7 @@ impl StalenessBounds {
         }
     }
 
-    /// The largest bound that a lease may rely on at `now`, in milliseconds.
+    /// Returns the largest bound that a lease may rely on at `now`, in milliseconds.
     #[must_use]
     pub fn at(&self, now: BootTime) -> u64 {
         self.past

@@ -8,25 +8,23 @@ use crate::machine::page_size;
 use curfew_model::domain::{LogIndex, Position, RevocationEntry, Timestamp, UserGroup};
 use std::sync::Arc;
 
-/// A page of the list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RevocationPage {
-    /// In log order; revocations of one log entry are always on the same page.
+    /// The revocations in log order. A log entry is never split across pages.
     pub revocations: Vec<ListedRevocation>,
-    /// After the last page, the list contains everything up to this position, and a stream that
-    /// starts here has no gap.
+    /// The position from which a stream can resume without a gap once the last page has been read.
     pub position: Position,
-    /// The node's freshness before it read the list; an anchor if the response echoes a nonce.
+    /// The node's freshness, sampled before reading the list. The client can use it as a clock
+    /// anchor if the response echoes a nonce.
     pub freshness_fields: FreshnessFields,
     /// The `after` parameter for the next page, if there is one.
     pub next_after: Option<LogIndex>,
 }
 
 impl Hub {
-    /// Returns the revocations after an index that a verifier must still know at the current
-    /// cluster time: about `limit` of them, but at least one complete log entry. `None` if the
-    /// cluster has not formed. `changes`: whether the caller knows revocations that end only the
-    /// older JWTs of a session. `users`: the users that the caller may know; `None`: all.
+    /// Returns a page of unexpired revocations, or `None` if the cluster has not formed. A page
+    /// exceeds `limit` only if a single log entry does. `include_changes` adds revocations that
+    /// affect only a session's older JWTs. If `users` is set, other users are redacted.
     #[must_use]
     pub fn list(
         &self,
@@ -58,8 +56,8 @@ impl Hub {
         })
     }
 
-    /// Fills the page. Returns the start of the next page, or `None` if everything up to `reported` was
-    /// read.
+    /// Fills the page and returns the cursor for the next one, or `None` on reaching
+    /// `last_published`.
     fn fill(&self, page: &mut Page, mut after: LogIndex, reported: LogIndex) -> Option<LogIndex> {
         loop {
             let entries =
@@ -83,18 +81,17 @@ struct Page {
     revocations: Vec<ListedRevocation>,
     limit: usize,
     now: Timestamp,
-    /// How long a new revocation is kept.
+    /// The retention period under the current policy.
     kept_ms: u64,
-    /// Whether to list changes too.
     changes: bool,
     users: Option<UserGroup>,
 }
 
 impl Page {
-    /// Adds an entry; returns whether there was room. An empty page accepts any entry, so that
-    /// every page makes progress.
+    /// Adds an entry, or returns `false` if it does not fit. An empty page accepts any entry, so
+    /// that pagination always makes progress.
     fn take(&mut self, entry: &Arc<RevocationEntry>) -> bool {
-        // If the policy has become longer since, earlier revocations are kept longer too.
+        // An increase in the retention period also applies to existing revocations.
         let until = entry.until.max(entry.at.plus_ms(self.kept_ms));
         if until < self.now || entry.is_change() && !self.changes {
             return true;

@@ -7,10 +7,10 @@
 //! skipped. If the state has already deleted a missed revocation, the stream sends `resync`.
 //!
 //! This module is independent of HTTP, actors, and Raft. Callers report what was applied
-//! ([`Hub::publish`], [`Hub::installed`]) and how fresh the node is ([`Hub::beat`]).
-//! [`Stream::try_next`] returns bytes, and [`Hub::signals`] indicates when to call it. The JSON
-//! types are part of the HTTP contract, but live here because each frame is encoded once for all
-//! streams.
+//! ([`Hub::publish`], [`Hub::publish_snapshot`]) and how fresh the node is
+//! ([`Hub::publish_heartbeat`]). [`Stream::try_next`] returns bytes, and [`Hub::signals`] indicates
+//! when to call it. The JSON types are part of the HTTP contract, but live here because each frame
+//! is encoded once for all streams.
 
 mod confirm;
 mod cursor;

@@ -7,47 +7,45 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An item of the ring; streams send them in this order.
 #[derive(Clone, Debug)]
 pub(super) enum RingItem {
     /// A log entry with revocations.
     Revocation(LogIndex, Arc<RevocationFrames>),
-    /// A log entry that ends only the older JWTs of a session that continues. Subscribers that do
-    /// not know such revocations do not get it.
+    /// A log entry that revokes only the older JWTs of an active session. It is sent only to
+    /// subscribers that support session changes.
     Change(LogIndex, Arc<RevocationFrames>),
     /// A heartbeat, and the last index that was published before it.
     Heartbeat(LogIndex, Frame),
     /// The signing key or the published keys changed.
     SigningKeys(Frame),
-    /// A caller waits for acknowledgements.
+    /// A request for acknowledgments.
     Confirm(Frame),
-    /// Cluster time was set back: every stream must send `resync`.
+    /// Cluster time was set back, so every stream must send `resync`.
     SetBack,
     /// A snapshot replaced all entries up to this index; streams read its revocations from the
     /// state.
     Installed(LogIndex),
 }
 
-/// The number of the next item that a stream reads; counts from the start of the process.
+/// An item's sequence number, counted from process start.
 pub(super) type Place = u64;
 
-/// The most recent items, at most `max`.
 #[derive(Debug)]
 pub(super) struct Ring {
     items: VecDeque<RingItem>,
-    /// The place of the oldest item in the ring.
+    /// The offset of the oldest item.
     first: Place,
     max: usize,
     head: Head,
 }
 
-/// The place after the last item, readable without locking the ring. Clones share the value.
+/// A shared copy of the ring's head offset that can be read without locking.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Head(Arc<AtomicU64>);
 
 impl Head {
-    /// Whether there is no item at or after `place`. A caller that first marks its wake-up as seen
-    /// misses no later item.
+    /// Returns whether a reader at `offset` is caught up. To avoid missing an item, consume the
+    /// wakeup signal before calling this.
     pub(super) fn is_at(&self, place: Place) -> bool {
         self.0.load(Ordering::Acquire) == place
     }
@@ -67,7 +65,7 @@ impl Ring {
         }
     }
 
-    /// Adds an item; drops the oldest one if the ring is full.
+    /// Appends an item, dropping the oldest one if the ring is full.
     pub(super) fn push(&mut self, item: RingItem) {
         if self.items.len() == self.max {
             self.items.pop_front();
@@ -77,12 +75,11 @@ impl Ring {
         self.head.0.store(self.head(), Ordering::Release);
     }
 
-    /// The place after the last item, for streams that have not locked the ring.
     pub(super) fn head_for_all(&self) -> Head {
         self.head.clone()
     }
 
-    /// The place after the last item.
+    /// Returns the offset just past the last item.
     pub(super) fn head(&self) -> Place {
         self.first + self.items.len() as u64
     }

@@ -2,17 +2,16 @@
 
 use tokio::sync::watch;
 
-/// How soon the streams must send what is new.
+/// How soon streams must send the new frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Urgency {
-    /// There are only heartbeats. A late heartbeat shortens a lease by its delay, and does no other
-    /// harm.
+    /// Only heartbeats are pending. Delaying them is safe, because it only shortens leases.
     Heartbeat,
-    /// There is a revocation or another event, or streams must end.
+    /// A revocation or other event is pending, or streams must close.
     AtOnce,
 }
 
-/// The sending side. The value counts the signals with [`Urgency::AtOnce`].
+/// Wakes the ring's readers. The channel's value counts [`Urgency::Immediate`] signals.
 #[derive(Default)]
 pub(super) struct Signal(watch::Sender<u64>);
 
@@ -22,7 +21,6 @@ impl Signal {
             .send_modify(|urgent| *urgent += u64::from(urgency == Urgency::AtOnce));
     }
 
-    /// Returns a receiver of all later signals.
     pub(super) fn subscribe(&self) -> Signals {
         let mut receiver = self.0.subscribe();
         let urgent_seen = *receiver.borrow_and_update();
@@ -33,15 +31,14 @@ impl Signal {
     }
 }
 
-/// The receiving side.
 pub struct Signals {
     receiver: watch::Receiver<u64>,
     urgent_seen: u64,
 }
 
 impl Signals {
-    /// Waits for a signal, and returns the highest urgency since the last call. `None` if the hub
-    /// was dropped. Cancel-safe.
+    /// Waits for a signal and returns the highest urgency since the last call, or `None` if the hub
+    /// was dropped. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Urgency> {
         self.receiver.changed().await.ok()?;
         let urgent = *self.receiver.borrow_and_update();

@@ -1,4 +1,4 @@
-//! The stream of one subscriber: its cursor, and the frames to send next.
+//! A single subscriber's stream of feed events.
 
 use super::cursor::StreamCursor;
 use super::frame;
@@ -14,9 +14,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// Number of log entries per read of the state.
+/// Maximum number of log entries to read from the state at a time.
 pub(super) const PAGE_ENTRIES: usize = 500;
-/// Number of items per read of the ring.
 const LOOK_ITEMS: usize = 64;
 /// How long a client may be ahead of this node before it gets a `resync`, in milliseconds. The time
 /// is measured by counting heartbeats.
@@ -27,10 +26,9 @@ pub struct Stream {
     hub: Hub,
     me: Arc<Subscriber>,
     course: StreamCursor,
-    /// The first index at which the subscriber may be told that the node is fresh; see
-    /// [`Hub::fresh_from`].
+    /// The cached result of [`Hub::min_fresh_index`].
     fresh_from: Option<LogIndex>,
-    /// Frames that are ready to send: at most one page and a few more.
+    /// Frames that are ready to send. Holds about one page at most.
     ready: VecDeque<Bytes>,
 }
 
@@ -52,22 +50,21 @@ impl Hub {
 }
 
 impl Stream {
-    /// The id of the subscriber, as `hello` contains it.
     #[cfg(test)]
     #[must_use]
     pub(crate) fn subscriber(&self) -> &str {
         &self.me.id
     }
 
-    /// Makes the stream send `resync`. Call it if no log of this cluster has reached the client's
-    /// position, so that this position never existed.
+    /// Makes the stream send `resync`. Used when the client claims a position that this cluster's
+    /// log has never reached.
     pub fn lead_back(&mut self) {
         self.course.lost = true;
     }
 
-    /// Returns the next frame, a complete Server-Sent Event. `None` if the node is shutting down,
-    /// or the stream's API key has become invalid. After `Pending`, call it again at the next of the
-    /// [`Hub::signals`].
+    /// Returns the next Server-Sent Event, or `None` if the node is shutting down or the stream's
+    /// API key is no longer valid. After `Pending`, wait on [`Hub::signals`] before calling this
+    /// again.
     pub fn try_next(&mut self) -> Poll<Option<Bytes>> {
         loop {
             if self.me.is_ended() {
@@ -84,7 +81,6 @@ impl Stream {
         }
     }
 
-    /// Waits for the next frame.
     #[cfg(test)]
     pub(crate) async fn next(&mut self) -> Option<Bytes> {
         let mut signals = self.hub.signals();
@@ -110,8 +106,8 @@ impl Stream {
         Refill::Again
     }
 
-    /// Reads one page of retained revocations from the state, without the hub's lock. If
-    /// revocations are deleted meanwhile, `revocations_floor` shows it.
+    /// Reads one page of retained revocations from the state without holding the hub's lock.
+    /// Concurrent deletions are detected through `revocations_floor`.
     fn read_state(&mut self, upto: LogIndex) {
         let after = self.course.position;
         let page = {
@@ -164,7 +160,7 @@ impl Stream {
         Refill::Again
     }
 
-    /// Processes items until one of them changes where to read next.
+    /// Processes ring items, stopping early if one requires a resync or a backlog read.
     fn take(&mut self, items: Vec<RingItem>) {
         for item in items {
             self.course.place += 1;
@@ -199,7 +195,7 @@ impl Stream {
         }
     }
 
-    /// Replaces a heartbeat by one with `fresh: false` while this subscriber must not rely on it.
+    /// Clears a heartbeat's `fresh` flag if this subscriber must not rely on it yet.
     fn guarded(&mut self, item: RingItem) -> RingItem {
         let RingItem::Heartbeat(index, _) = item else {
             return item;
@@ -232,13 +228,12 @@ impl Stream {
         self.course.lost = waited_ms >= AHEAD_MAX_MS;
     }
 
-    /// Continues after the ring has dropped the next items; their revocations are in the state.
+    /// Recovers from falling behind the ring by reading the missed revocations from the state.
     fn catch_up(&mut self, reported: LogIndex, head: Place) {
         self.course.backlog = (reported > self.course.position).then_some(reported);
         self.course.place = head;
         self.ready.push_back(frame::keys().with_id());
-        // The dropped items may include the `confirm` frame. If there is a backlog, it is sent
-        // first.
+        // The dropped items may include a `confirm` frame, which must be sent after any backlog.
         self.course.confirm = self.hub.confirming();
         if self.course.backlog.is_none() {
             self.tell_confirm();
@@ -275,7 +270,7 @@ impl Stream {
 }
 
 enum Refill {
-    /// The state of the stream has changed; try again.
+    /// The stream made progress, so the caller should try again.
     Again,
     /// There is nothing to send.
     Nothing,

@@ -1,5 +1,5 @@
-//! The open streams of this node, limited in total and per API key, and the parameters of a
-//! subscription.
+//! Subscription parameters and the registry of open streams, which enforces the per-node and
+//! per-API-key limits.
 
 use super::ring::Place;
 use curfew_model::domain::{Position, SecretHash, UserGroup};
@@ -8,10 +8,10 @@ use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// A subscriber, as the hub sees it.
+/// Per-stream state shared with the hub.
 #[derive(Debug)]
 pub(super) struct Subscriber {
-    /// A random id that only the subscriber knows.
+    /// A random ID that only the subscriber knows.
     pub(super) id: String,
     pub(super) key_name: String,
     key: SecretHash,
@@ -44,29 +44,27 @@ impl Subscriber {
         }
     }
 
-    /// Records the place up to which the stream has read the ring.
     pub(super) fn read_up_to(&self, place: Place) {
         self.place.store(place, Ordering::Relaxed);
     }
 
-    /// The place up to which the stream has read the ring.
+    /// Returns how far the stream has read in the ring.
     pub(super) fn place(&self) -> Place {
         self.place.load(Ordering::Relaxed)
     }
 
-    /// Whether the stream must end because its API key is invalid.
+    /// Returns whether the stream was closed because its API key is no longer valid.
     pub(super) fn is_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Whether the subscriber is a verifier that accepts while stale, so that no revocation bound
-    /// holds for it.
+    /// Returns whether this is a verifier that accepts JWTs while stale, in which case the bound on
+    /// revocation delay does not apply.
     pub(super) fn unbounded(&self) -> bool {
         matches!(self.verifier, Some(StaleMode::Accept { .. }))
     }
 }
 
-/// The open streams of this node.
 #[derive(Debug)]
 pub(super) struct StreamRegistry {
     subscribers: HashMap<String, Arc<Subscriber>>,
@@ -87,7 +85,7 @@ impl StreamRegistry {
         }
     }
 
-    /// Checks the limits for one more stream of this key.
+    /// Checks whether this API key may open another stream.
     pub(super) fn room_for(&self, key_name: &str) -> Result<(), SubscribeError> {
         if self.subscribers.len() >= self.subscribers_max {
             return Err(SubscribeError::TooMany(self.subscribers_max));
@@ -115,12 +113,12 @@ impl StreamRegistry {
         }
     }
 
-    /// The API keys of the open streams, without duplicates.
+    /// Returns the distinct API keys that have open streams.
     pub(super) fn keys(&self) -> Vec<SecretHash> {
         self.of_key.keys().copied().collect()
     }
 
-    /// Marks the streams of these keys as ended; each stream removes itself when it notices.
+    /// Marks the streams of these API keys as closed. Each stream unregisters itself when dropped.
     pub(super) fn end(&self, keys: &HashSet<SecretHash>) {
         for subscriber in self
             .subscribers
@@ -156,65 +154,52 @@ fn one_less<K: Hash + Eq + Clone>(counts: &mut HashMap<K, usize>, key: &K) {
 /// What a verifier does while it is stale, that is, while it cannot prove that its data is fresh.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StaleMode {
-    /// It refuses every JWT.
+    /// Reject every JWT.
     FailClosed,
-    /// It asks a node about each JWT.
+    /// Check each JWT with a node.
     Ask,
-    /// It keeps accepting JWTs for a while; no revocation bound holds for it.
-    Accept {
-        /// How long it accepts, seconds.
-        seconds: u64,
-    },
+    /// Keep accepting JWTs for a limited time. The bound on revocation delay does not apply.
+    Accept { seconds: u64 },
 }
 
-/// The parameters of a subscription.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Subscription {
     /// Resume after this position; `None` sends only new revocations.
     pub after: Option<Position>,
     /// The name of the subscriber's API key.
     pub key_name: String,
-    /// The hash of that key. The stream ends when the key becomes invalid.
+    /// The API key's hash. The stream closes when the key becomes invalid.
     pub key: SecretHash,
     /// The stale mode, if the subscriber is a verifier that acknowledges revocations.
     pub verifier: Option<StaleMode>,
-    /// Whether the subscriber knows revocations that end only the older JWTs of a session.
+    /// Whether the subscriber supports revocations that affect only a session's older JWTs.
     pub knows_changes: bool,
-    /// The users that the subscriber may know; `None`: all.
+    /// The users visible to the subscriber, or `None` for all users.
     pub users: Option<UserGroup>,
     /// A nonce that `hello` echoes. The caller must limit its length.
     pub nonce: Option<String>,
 }
 
-/// Why a subscription is refused. Operators read these messages.
+/// The reason a subscription was rejected. The messages are written for operators.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SubscribeError {
-    /// The cluster has not formed, so there are no positions.
     #[error("the cluster has not formed")]
     NotFormed,
-    /// The node is shutting down.
     #[error("this node is shutting down")]
     Draining,
-    /// `subscribers_max` is reached.
     #[error("this node has reached its limit of {0} streams")]
     TooMany(usize),
-    /// `streams_per_key_max` is reached.
     #[error("this API key has reached its limit of {0} streams on this node")]
     TooManyOfApiKey(usize),
 }
 
-/// Why an acknowledgement is refused. Operators read these messages.
+/// The reason an acknowledgment was rejected. The messages are written for operators.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AckError {
     /// There is no such stream, or it belongs to another API key.
     #[error("this API key has no open stream with this subscriber id")]
     NotHere,
-    /// The index was not published yet, so no subscriber can have applied it.
+    /// The index has not been published yet, so no subscriber can have applied it.
     #[error("index {acked} was acknowledged, but {reported} is the last published index")]
-    Ahead {
-        /// The index in the acknowledgement.
-        acked: u64,
-        /// The last published index.
-        reported: u64,
-    },
+    Ahead { acked: u64, reported: u64 },
 }

@@ -20,7 +20,6 @@ use proptest::prelude::*;
 
 const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 const BEGINNING: Timestamp = Timestamp(1_767_261_600_000);
-/// The hash of the root key.
 const ROOT_KEY: SecretHash = SecretHash([0; 32]);
 const SETTINGS: FeedLimits = FeedLimits {
     node_id: 1,
@@ -30,7 +29,7 @@ const SETTINGS: FeedLimits = FeedLimits {
     streams_per_key_max: 50,
 };
 
-/// A small node: a state, its hub, and log entries that the test applies.
+/// A state and its hub, without Raft. Tests apply log entries directly.
 struct FeedNode {
     state: StateWriter,
     view: View,
@@ -83,7 +82,7 @@ impl FeedNode {
         self.reported(Command::Init(init));
     }
 
-    /// Applies a command without publishing it, as between the two steps of the state machine.
+    /// Applies a command without publishing its events.
     fn applied(&mut self, command: Command) -> (LogIndex, Outcome, Vec<Event>) {
         let mut state = self.state.write();
         let index = state.last_applied() + 1;
@@ -110,7 +109,7 @@ impl FeedNode {
         session_id
     }
 
-    /// Starts and revokes a session; returns the index of the revocation.
+    /// Starts and revokes a session, and returns the revocation's index.
     fn revoked(&mut self) -> LogIndex {
         let session = self.started();
         self.reported(revoke(session))
@@ -127,7 +126,7 @@ impl FeedNode {
         });
     }
 
-    /// Makes the state delete all revocations so far.
+    /// Advances time and deletes all existing revocations from the state.
     fn trimmed(&mut self) {
         self.at = self.at.plus_ms(3_600_000);
         self.hands.advance_ms(3_600_000);
@@ -200,7 +199,6 @@ fn revoke(session: SessionId) -> Command {
     })
 }
 
-/// A frame as a client parses it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct ParsedFrame {
     event: String,
@@ -208,7 +206,7 @@ struct ParsedFrame {
     data: serde_json::Value,
 }
 
-/// A client that reads frames and checks that ids never go back.
+/// A client that reads frames and asserts that their IDs never decrease.
 struct FrameReader {
     stream: Stream,
     last_id: LogIndex,
@@ -257,7 +255,7 @@ impl FrameReader {
         all
     }
 
-    /// Whether the stream has ended.
+    /// Discards the available frames and returns whether the stream has closed.
     fn is_over(&mut self) -> bool {
         loop {
             match self.stream.next().now_or_never() {
@@ -590,8 +588,8 @@ fn slow_reader_after_a_trim_gets_a_resync() {
     assert!(events(&reader.now()).contains(&"resync"));
 }
 
-/// Two nodes with the same log. The second misses the changes of `others`, and then gets them with
-/// a snapshot of the first.
+/// Runs `make_changes` on one node and installs its snapshot on a second node that missed the
+/// changes. Returns the second node and a reader that subscribed to it beforehand.
 fn cut_off(others: impl FnOnce(&mut FeedNode)) -> (FeedNode, FrameReader) {
     let mut ahead = FeedNode::formed();
     ahead.revoked();
@@ -749,7 +747,7 @@ fn acknowledgement_needs_the_key_of_the_stream() {
     );
 }
 
-/// An API key that expires after an hour, and a stream opened with it.
+/// Creates an API key that expires in an hour and opens a stream with it.
 fn with_api_key(node: &mut FeedNode) -> FrameReader {
     let create = CreateApiKey {
         id: ApiKeyId([1; 12]),
@@ -927,8 +925,7 @@ async fn concurrent_streams_get_everything_once_in_order() {
         });
         let mut reader = FrameReader::new(hub.subscribe(asked(after)).unwrap());
         let mut heard = Vec::new();
-        // The last entry is the 400th revocation; after the first entry, each revocation takes two
-        // entries.
+        // The log contains `Init`, followed by two entries per revocation.
         while reader.last_id < 1 + 2 * REVOCATIONS as u64 {
             let one = reader.next().await.unwrap();
             if one.event == "heartbeat" {
@@ -957,18 +954,17 @@ async fn concurrent_streams_get_everything_once_in_order() {
     }
 }
 
-/// An event in a generated test run.
 #[derive(Clone, Copy, Debug)]
 enum Happens {
     Revoked,
     Started,
     Beat,
-    /// This many revocations arrive with a snapshot.
+    /// Installs a snapshot with this many new revocations.
     Installed(u8),
     Trimmed,
-    /// A client subscribes this many entries before the last published one.
+    /// Subscribes this many entries behind the last published index.
     Follows(u8),
-    /// One of the readers (first number) reads this many frames (second number).
+    /// Reads from a stream. The fields are the reader's index and the frame count.
     Reads(u8, u8),
 }
 
@@ -984,7 +980,7 @@ fn happens() -> impl Strategy<Value = Happens> {
     ]
 }
 
-/// A reader with the revocations that it has received since its start or its last `resync`.
+/// A reader that records the revocations received since it subscribed or last resynced.
 struct Witness {
     reader: FrameReader,
     since: LogIndex,
@@ -992,7 +988,8 @@ struct Witness {
 }
 
 impl Witness {
-    /// Reads a frame, if there is one. A heartbeat must come after all revocations that it covers.
+    /// Reads a frame if one is available. Asserts that heartbeats follow all revocations that they
+    /// cover.
     fn read(&mut self, all: &[LogIndex]) -> bool {
         let Some(Some(frame)) = self.reader.stream.next().now_or_never() else {
             return false;

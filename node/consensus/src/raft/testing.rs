@@ -29,11 +29,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::{Handle, Runtime};
 
-/// The deadline for every wait. It only catches hangs, so that a slow machine fails no test.
+/// The timeout for every wait. It is only meant to catch hangs, so it is generous enough for slow
+/// machines.
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How to start a test node.
 pub(crate) struct Plan {
     id: NodeId,
     free_space_floor_bytes: u64,
@@ -67,7 +67,6 @@ impl Plan {
         }
     }
 
-    /// Makes the node treat its disk as full.
     pub(crate) fn full(self) -> Self {
         Self {
             free_space_floor_bytes: u64::MAX,
@@ -75,7 +74,7 @@ impl Plan {
         }
     }
 
-    /// Makes applying wait when this many rows are queued for the tables.
+    /// Sets how many rows may be queued for the tables before applying entries blocks.
     pub(crate) fn queued_rows_max(self, queued_rows_max: usize) -> Self {
         Self {
             queued_rows_max,
@@ -94,7 +93,7 @@ impl Plan {
         Self { syncer, ..self }
     }
 
-    /// Lets the node make the first command of the cluster only when this is true.
+    /// Prevents the node from building the `Init` command while the flag is false.
     pub(crate) fn can_init(self, can_init: Arc<AtomicBool>) -> Self {
         Self { can_init, ..self }
     }
@@ -104,7 +103,7 @@ impl Plan {
         Self { clock, ..self }
     }
 
-    /// Makes the node listen for members of a cluster before it forms one alone.
+    /// Sets how long the node listens for an existing cluster before forming its own.
     pub(crate) fn listening_ms(self, listening_ms: u64) -> Self {
         Self {
             listening_ms,
@@ -112,8 +111,8 @@ impl Plan {
         }
     }
 
-    /// Gives the node another peer address in its own settings than the other nodes have for it.
-    /// `PORT` stands for the port of its listener.
+    /// Overrides the peer address that the node advertises, without updating the other nodes'
+    /// settings. `PORT` is replaced with the listener's port.
     pub(crate) fn advertised(self, address: &str) -> Self {
         Self {
             advertised: Some(address.to_owned()),
@@ -129,7 +128,7 @@ impl Plan {
         }
     }
 
-    /// Does the handshakes of new connections on another runtime.
+    /// Runs connection handshakes on a separate runtime.
     pub(crate) fn handshakes(self, runtime: Handle) -> Self {
         Self {
             handshakes: Some(runtime),
@@ -138,7 +137,6 @@ impl Plan {
     }
 }
 
-/// A running node.
 pub(crate) struct TestNode {
     pub(crate) cluster: Cluster,
     pub(crate) peer: String,
@@ -147,7 +145,7 @@ pub(crate) struct TestNode {
     key: NodeKey,
 }
 
-/// What is left of a node that has stopped.
+/// The state needed to restart a stopped node.
 pub(crate) struct StoppedNode {
     peer: String,
     home: Home,
@@ -155,7 +153,7 @@ pub(crate) struct StoppedNode {
 }
 
 impl StoppedNode {
-    /// Starts the node again, with its data and at its address.
+    /// Restarts the node with the same data and address.
     pub(crate) async fn start(self, plan: Plan) -> TestNode {
         let Self { peer, home, key } = self;
         let listener = TcpListener::bind(&peer).expect("the address is free again");
@@ -178,12 +176,11 @@ impl Listener for HeardEvents {
 }
 
 impl TestNode {
-    /// A cluster of one node that leads.
     pub(crate) async fn alone(plan: Plan) -> Self {
         Self::together(vec![plan]).await.remove(0)
     }
 
-    /// Nodes that form a cluster together. The cluster is ready when this returns.
+    /// Starts the nodes and waits until they have formed a cluster.
     pub(crate) async fn together(plans: Vec<Plan>) -> Vec<Self> {
         let nodes = Self::forming(plans).await;
         wait_for("all nodes know the first command", || {
@@ -195,7 +192,7 @@ impl TestNode {
         nodes
     }
 
-    /// Nodes that begin to form a cluster together.
+    /// Starts the nodes without waiting for the cluster to form.
     pub(crate) async fn forming(plans: Vec<Plan>) -> Vec<Self> {
         let bound: Vec<_> = plans.into_iter().map(|plan| (plan, listener())).collect();
         let peers: Vec<_> = bound
@@ -213,14 +210,14 @@ impl TestNode {
         nodes
     }
 
-    /// An empty node that waits to be added to the cluster of `member`.
+    /// Starts an empty node that waits to be added to `member`'s cluster.
     pub(crate) async fn joining(plan: Plan, member: &Self) -> Self {
         let (listener, at) = listener();
         let join = vec![member.peer.clone()];
         Self::start(plan, listener, at, vec![], join, Home::new()).await
     }
 
-    /// An empty node whose settings say that it forms a cluster with `other`.
+    /// Starts an empty node configured to form a cluster with `other`.
     pub(crate) async fn forming_with(plan: Plan, other: &Self) -> Self {
         let (listener, at) = listener();
         let addresses = [
@@ -301,8 +298,9 @@ impl TestNode {
                 join,
                 listening_ms: plan.listening_ms,
                 heartbeat_ms: 50,
-                // Followers wait 3.5 to 6 s for their leader, so that load causes no election. Longer
-                // timeouts would slow down the tests, because the first election often fails.
+                // Followers wait 3.5 to 6 s for the leader, so that CPU load does not trigger
+                // elections. Longer timeouts would slow down the tests, because the first election
+                // often fails.
                 election_min_ms: 500,
                 election_max_ms: 3_000,
                 elections_follow_distance: false,
@@ -336,7 +334,8 @@ impl TestNode {
         }
     }
 
-    /// Stops the node as a kill does. `runtime` is the one of its [`Plan::on`].
+    /// Stops the node abruptly, as if it were killed. `runtime` must be the one passed to
+    /// [`NodeOptions::with_runtime`].
     pub(crate) async fn stop(self, runtime: Runtime) -> StoppedNode {
         let Self {
             cluster,
@@ -355,7 +354,6 @@ impl TestNode {
         StoppedNode { peer, home, key }
     }
 
-    /// Transfers the leadership to this node.
     pub(crate) async fn take_leadership(&self) {
         let transferred = async {
             while !self.cluster.is_leader() {
@@ -378,7 +376,7 @@ impl TestNode {
         .await;
     }
 
-    /// Proposes a command. Like a client, resubmits it if it was not applied for lack of a leader.
+    /// Proposes a command, retrying as a client would while no leader is available.
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         let deadline = Deadline::after(HANG_TIMEOUT);
         loop {
@@ -390,7 +388,7 @@ impl TestNode {
         }
     }
 
-    /// Proposes a command, and returns the result of the first attempt.
+    /// Proposes a command without retrying.
     pub(crate) async fn propose_once(&self, command: Command) -> Result<Outcome, ProposeError> {
         let deadline = WriteDeadline {
             end_ms: HANG_TIMEOUT.as_secs() * 1000,
@@ -402,7 +400,7 @@ impl TestNode {
         proposal.await.map(|done| done.outcome)
     }
 
-    /// This node, as the argument of `add_learner`.
+    /// Describes this node for a call to `add_learner`.
     pub(crate) fn new_member(&self) -> NewMember {
         NewMember {
             node_id: self.cluster.node_id(),
@@ -412,12 +410,10 @@ impl TestNode {
         }
     }
 
-    /// Starts a session through this node.
     pub(crate) async fn start_session(&self) -> Result<Outcome, ProposeError> {
         self.start_session_with(None).await
     }
 
-    /// Starts a session with this data through this node.
     pub(crate) async fn start_session_with(
         &self,
         data: Option<Blob>,
@@ -425,7 +421,7 @@ impl TestNode {
         self.propose(new_session(data)).await
     }
 
-    /// Ends all sessions of a user through this node.
+    /// Revokes all of the test user's sessions.
     pub(crate) async fn revoke_all(&self) -> Result<Outcome, ProposeError> {
         let selector = Selector::User(UserSelector {
             user_id: "ada".into(),
@@ -439,20 +435,17 @@ impl TestNode {
         self.propose(Command::Revoke(revoke)).await
     }
 
-    /// Writes `count` sessions through this node.
     pub(crate) async fn start_sessions(&self, count: usize) {
         for _ in 0..count {
             self.start_session().await.expect("a session starts");
         }
     }
 
-    /// How many snapshots from other nodes this node has installed.
     pub(crate) fn snapshots_installed(&self) -> u64 {
         self.heard.snapshots.load(Ordering::Relaxed)
     }
 }
 
-/// The command that starts a session with this data.
 pub(crate) fn new_session(data: Option<Blob>) -> Command {
     Command::Start(Start {
         session_id: random::session_id(),
@@ -475,8 +468,8 @@ pub(crate) fn new_session(data: Option<Blob>) -> Command {
     })
 }
 
-/// Makes a membership change that a test needs for its setup. Resubmits the change while it is
-/// rejected, because on a slow machine the leader can briefly consider a member unreachable.
+/// Applies a membership change during test setup. Retries if the change is rejected, because on a
+/// slow machine the leader can briefly consider a member unreachable.
 pub(crate) async fn change_membership<T, F>(change: impl Fn() -> F) -> T
 where
     F: Future<Output = Result<T, MembershipError>>,
@@ -512,7 +505,7 @@ pub(crate) async fn invitation(member: &TestNode, uses: u64) -> InvitationCode {
     code
 }
 
-/// A node that wants to join, and its peer listener.
+/// Creates the identity and peer listener for a node that is about to join.
 pub(crate) fn new_node() -> (NewNode, TcpListener) {
     let (listener, peer) = listener();
     (
@@ -532,7 +525,8 @@ fn listener() -> (TcpListener, String) {
     (listener, at)
 }
 
-/// The root key of the command shows which node has made it.
+/// Returns a factory for the `Init` command. The root key identifies the node that built the
+/// command.
 fn first_command(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -> MakeInit {
     Arc::new(move |cluster_id, now| {
         if !can_init.load(Ordering::Relaxed) {
@@ -554,12 +548,10 @@ fn first_command(ring: Arc<SecretRing>, id: NodeId, can_init: Arc<AtomicBool>) -
     })
 }
 
-/// The hash of the root key that a node generates.
 pub(crate) fn root_key_of(id: NodeId) -> SecretHash {
     SecretHash([u8::try_from(id).expect("a small id"); 32])
 }
 
-/// Waits until a condition is true.
 pub(crate) async fn wait_for(what: &str, fact: impl Fn() -> bool) {
     let looking = async {
         while !fact() {

@@ -7,7 +7,7 @@ use curfew_model::domain::{Blob, LogIndex};
 use std::sync::Arc;
 use tokio::runtime::{Builder, Runtime};
 
-/// How many writes are under way at once.
+/// The number of concurrent writers.
 const WRITERS: usize = 16;
 
 fn own_runtime() -> Runtime {
@@ -18,7 +18,7 @@ fn own_runtime() -> Runtime {
         .expect("a runtime")
 }
 
-/// Starts `count` sessions with `bytes` of data each, through all nodes in turn.
+/// Starts `count` sessions with `bytes` of data each, round-robin across the nodes.
 async fn write(nodes: &Arc<Vec<TestNode>>, count: usize, bytes: usize) {
     let data = Some(Blob(vec![7; bytes].into()));
     let writers = (0..WRITERS).map(|writer| {
@@ -50,10 +50,10 @@ async fn same_state(nodes: &[TestNode], returned: &TestNode) {
     .await;
 }
 
-/// 1. The third of three nodes stops. The others write entries of 60 KiB and of a megabyte.
-/// 2. It returns, and gets them from the log.
-/// 3. It stops again. The others write more, build snapshots, and purge their logs.
-/// 4. It returns, and gets a snapshot.
+/// 1. Node 3 stops, and the others write entries of 60 KiB and 1 MiB.
+/// 2. Node 3 restarts and catches up from the log.
+/// 3. Node 3 stops again. The others write more, build snapshots, and purge their logs.
+/// 4. Node 3 restarts and catches up from a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn returning_node_gets_large_entries() {
     let runtime = own_runtime();

@@ -34,7 +34,7 @@ async fn leader_with_a_hanging_disk_hands_on() {
         }
     });
     let handed_on = handed_on.await.is_ok() && nodes[1].start_session().await.is_ok();
-    // A node can stop only when its disk works.
+    // Unblock the disk so that the node can shut down.
     disk.shut(false);
     assert!(handed_on);
 }

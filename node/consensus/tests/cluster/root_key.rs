@@ -1,12 +1,12 @@
-//! Which node generates the root API key when a cluster forms.
+//! Tests which node generates the root API key when a cluster forms.
 
 use crate::testing::{Plan, TestNode, root_key_of, wait_for};
 use curfew_model::domain::{NodeId, SecretHash};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Forms a cluster of three, and moves the leadership to node 2. A node can make the root key
-/// only when its flag is set.
+/// Forms a three-node cluster led by node 2. A node can generate the root key only once its flag is
+/// set.
 async fn led_by_node_2() -> (Vec<TestNode>, [Arc<AtomicBool>; 3]) {
     let can_init = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
     let plans = (1..).zip(&can_init);
@@ -16,7 +16,7 @@ async fn led_by_node_2() -> (Vec<TestNode>, [Arc<AtomicBool>; 3]) {
     (nodes, can_init)
 }
 
-/// Lets the nodes with these flags make the root key. Returns its hash, as `node` knows it.
+/// Sets the flags, waits for initialization, and returns the root key's hash as seen by `node`.
 async fn root_key(node: &TestNode, can_init: &[Arc<AtomicBool>]) -> Option<SecretHash> {
     for flag in can_init {
         flag.store(true, Ordering::Relaxed);
@@ -39,7 +39,7 @@ async fn leader_makes_root_key_if_first_node_stops() {
     nodes[0].cluster.drain().await;
     nodes[0].cluster.shutdown().await.expect("stopped");
     let key = root_key(&nodes[1], &can_init[1..]).await;
-    // The leader waits for seconds. On a busy machine, node 3 may win an election meanwhile.
+    // The leader waits several seconds, during which node 3 may win an election on a busy machine.
     let status = nodes[1].cluster.status().await;
     let leaders = status.recent_leaders.iter().filter(|it| it.term >= term);
     let leaders: Vec<NodeId> = leaders.map(|it| it.node_id).collect();

@@ -1,4 +1,4 @@
-//! API keys: stored only as a hash, compared in constant time.
+//! API keys, which are stored only as hashes and compared in constant time.
 
 use super::session_token::sha256;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -6,23 +6,23 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_model::domain::SecretHash;
 
-/// The prefix of the API keys that Curfew makes. Secret scanners look for it.
+/// The prefix of generated API keys, which lets secret scanners detect them.
 pub const API_KEY_PREFIX: &str = "cfk_";
 
-/// The text of an API key with these random bytes.
+/// Encodes random bytes as an API key.
 #[must_use]
 pub fn api_key_of(bytes: [u8; 32]) -> String {
     format!("{API_KEY_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// SHA-256 of an API key. A caller that takes the key from outside must check that it has at least
-/// 32 characters.
+/// Returns the SHA-256 hash of an API key. For a user-supplied key, the caller must check that it
+/// is at least 32 characters long.
 #[must_use]
 pub fn hash_key(key: &str) -> SecretHash {
     SecretHash(sha256(key.as_bytes()))
 }
 
-/// Whether two hashes belong to the same API key, in constant time.
+/// Compares two API key hashes in constant time.
 #[must_use]
 pub fn keys_equal(one: &SecretHash, other: &SecretHash) -> bool {
     verify_slices_are_equal(&one.0, &other.0).is_ok()

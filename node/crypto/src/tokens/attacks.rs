@@ -1,7 +1,6 @@
 //! Attacks that have broken other JWT verifiers. Each must be rejected for the expected reason.
-//! Where the attack allows it, the token is signed with this cluster's own key, so that only the
-//! rule under test can reject it. Each test covers a group of similar attacks. Groups 1, 2, and 11
-//! are in `algorithms.rs`.
+//! Where possible, the token is signed with the cluster's real key, so that only the rule under
+//! test can reject it. Algorithm and signature attacks are in `algorithms.rs`.
 
 mod algorithms;
 
@@ -16,7 +15,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_model::domain::{Alg, SigningKeyState};
 use curfew_verifier::jwt::{JsonError, JwsError};
 
-/// One attack: its name, the token, and the reason for which the token must be refused.
+/// An attack's name, token, and expected error.
 type Attack = (String, String, VerifyError);
 
 const ALG: VerifyError = jws(JwsError::Alg);
@@ -25,7 +24,6 @@ const ENCODING: VerifyError = jws(JwsError::Encoding);
 const SIGNATURE: VerifyError = jws(JwsError::Signature);
 const TOO_LONG: VerifyError = jws(JwsError::TooLong);
 
-/// The JWT breaks a rule for a JWS, and not one for claims.
 const fn jws(error: JwsError) -> VerifyError {
     VerifyError::Jwt(JwtError::Jws(error))
 }
@@ -60,7 +58,6 @@ impl Corpus {
         }
     }
 
-    /// The header of a valid token.
     fn head(&self) -> Members {
         header_of(self.alg, &self.kid)
     }
@@ -107,8 +104,8 @@ impl Corpus {
         self.raw_claims(&format!("claim {member}: {json}"), text.as_bytes(), reason);
     }
 
-    /// Checks that the one-step verification refuses every attack for its reason, and that the
-    /// two-step verification refuses it too.
+    /// Asserts that `verify` rejects every attack with the expected error, and that two-step
+    /// verification also rejects it.
     fn all_are_refused(self) {
         assert!(
             self.keys.verify(&self.good(), expect()).is_ok(),
@@ -293,7 +290,7 @@ fn group_6_structure() {
         sign_text(&corpus.keys, &format!("{head}.")),
         JwtError::Claims(JsonError::Malformed),
     );
-    // The signature has 64 bytes, so the last character of its base64url has four unused bits.
+    // A 64-byte signature leaves four unused bits in its last base64url character.
     corpus.token(
         "unused bits of the signature",
         last_changed(&good),
@@ -573,7 +570,7 @@ fn group_10_type() {
     for json in ["null", "7", r#"["at+jwt"]"#] {
         corpus.header("typ", json, jws(JwsError::Member("typ")));
     }
-    // ID tokens of many identity providers have no `typ`.
+    // Many identity providers issue ID tokens without `typ`.
     corpus.raw_header(
         "typ absent",
         object(&without(corpus.head(), "typ")).as_bytes(),
@@ -582,7 +579,6 @@ fn group_10_type() {
     corpus.all_are_refused();
 }
 
-/// The DER form of an ECDSA signature, as X.509 uses it.
 fn der(r: &[u8], s: &[u8]) -> Vec<u8> {
     let integer = |number: &[u8]| {
         let sign: &[u8] = if number[0] >= 0x80 { &[0] } else { &[] };
@@ -593,7 +589,6 @@ fn der(r: &[u8], s: &[u8]) -> Vec<u8> {
     [&[0x30, u8::try_from(body.len()).unwrap()][..], &body].concat()
 }
 
-/// Unusual but valid tokens: a strict verifier must accept them.
 #[test]
 fn look_alikes_are_accepted() {
     let corpus = Corpus::new();
@@ -657,8 +652,8 @@ fn look_alikes_are_accepted() {
     }
 }
 
-/// ECDSA: whenever (r, s) is a valid signature, (r, n - s) is one too, and JWS allows both. So the
-/// text of a JWT must never be used as its identity.
+/// If (r, s) is a valid ECDSA signature, so is (r, n - s), and JWS allows both. The encoded JWT
+/// must therefore never be used as a unique identifier.
 #[test]
 fn the_other_s_is_accepted() {
     let corpus = Corpus::new();

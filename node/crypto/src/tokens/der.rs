@@ -1,14 +1,9 @@
-//! The small part of DER (X.690) that keys need: lengths and nested values. Only the shortest form
-//! of a length is written or read.
+//! A minimal DER (X.690) reader and writer. Only minimal length encodings are supported.
 //!
-//! It reads the numbers of an RSA key, and writes a public key with its algorithm. It interprets
-//! nothing else.
+//! It is used only to parse RSA public keys and to encode a `SubjectPublicKeyInfo`.
 
-/// The tag of an INTEGER.
 pub(super) const INTEGER: u8 = 0x02;
-/// The tag of a BIT STRING.
 pub(super) const BIT_STRING: u8 = 0x03;
-/// The tag of a SEQUENCE.
 pub(super) const SEQUENCE: u8 = 0x30;
 
 /// Reads consecutive DER values from a byte slice.
@@ -19,8 +14,8 @@ impl<'a> DerReader<'a> {
         Self(bytes)
     }
 
-    /// The content of the next value. `None` if the tag differs, or the length is not in its
-    /// shortest form.
+    /// Reads the contents of the next value. Returns `None` if its tag does not match or its length
+    /// is not minimally encoded.
     pub(super) fn value(&mut self, tag: u8) -> Option<&'a [u8]> {
         let (&found, rest) = self.0.split_first()?;
         let (length, rest) = length(rest)?;
@@ -29,8 +24,8 @@ impl<'a> DerReader<'a> {
         (found == tag).then_some(content)
     }
 
-    /// The bytes of the next value, without a leading zero. `None` if the value is not a positive
-    /// INTEGER in its shortest form.
+    /// Reads a minimally encoded positive INTEGER and strips its leading zero. Returns `None` for
+    /// any other value.
     pub(super) fn positive(&mut self) -> Option<&'a [u8]> {
         match self.value(INTEGER)? {
             [0, rest @ ..] if rest.first().is_some_and(|first| *first >= 0x80) => Some(rest),
@@ -39,19 +34,18 @@ impl<'a> DerReader<'a> {
         }
     }
 
-    /// Whether all bytes were read.
     pub(super) fn ended(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// Reads a length. Returns it with the remaining bytes.
+/// Parses a length and returns it along with the remaining bytes.
 fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let (&first, rest) = bytes.split_first()?;
     if first < 0x80 {
         return Some((usize::from(first), rest));
     }
-    // Two bytes allow lengths up to 64 KiB, and no key is longer.
+    // Two length bytes cover up to 64 KiB, which is enough for any key.
     let (digits, rest) = rest
         .split_at_checked(usize::from(first & 0x7f))
         .filter(|(digits, _)| (1..=2).contains(&digits.len()))?;
@@ -62,10 +56,10 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     shortest.then_some((length, rest))
 }
 
-/// Writes a value whose content is the concatenation of `parts`.
+/// Encodes a value whose content is the concatenation of `parts`.
 ///
 /// # Panics
-/// If the parts total more than 65,535 bytes.
+/// Panics if the content exceeds 65,535 bytes.
 pub(super) fn write(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let content = parts.concat();
     let length = u16::try_from(content.len()).expect("a key is shorter than 64 KiB");
@@ -86,7 +80,7 @@ mod tests {
 
     #[test]
     fn only_the_shortest_length_is_accepted() {
-        // The tag of an OCTET STRING.
+        // 0x04 is the OCTET STRING tag.
         let read = |bytes: &[u8]| DerReader::new(bytes).value(0x04).map(<[u8]>::to_vec);
         assert_eq!(read(&[4, 1, 9]), Some(vec![9]));
         let long = [&[4, 0x81, 0x80][..], &[7; 128]].concat();

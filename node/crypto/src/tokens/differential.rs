@@ -348,7 +348,7 @@ fn escape_string_if(should_escape: bool, json: String) -> String {
     }
 }
 
-/// Replaces a few bytes.
+/// A mutation that replaces a few bytes of the input.
 #[derive(Debug)]
 struct Edit {
     position: Index,

@@ -34,7 +34,7 @@ pub(super) fn keys() -> SigningKeys {
     SigningKeys::open(&keyring(), &ring()).unwrap()
 }
 
-/// A keyring for one algorithm. It is made once, because RSA keys are slow to make.
+/// Returns a keyring for `alg`. It is cached because RSA key generation is slow.
 pub(super) fn keyring_of(alg: Alg) -> &'static Keyring {
     static MADE: [OnceLock<Keyring>; 3] = [const { OnceLock::new() }; 3];
     let at = Alg::ALL.iter().position(|other| *other == alg).unwrap();
@@ -46,7 +46,6 @@ pub(super) fn keyring_of(alg: Alg) -> &'static Keyring {
         .get_or_init(|| first_keyring(&ring(), NOW, &policy, [random::bytes(), random::bytes()]))
 }
 
-/// The opened keyring for one algorithm.
 pub(super) fn keys_of(alg: Alg) -> SigningKeys {
     SigningKeys::open(keyring_of(alg), &ring()).unwrap()
 }
@@ -132,7 +131,7 @@ pub(super) fn claims() -> Members {
     ]
 }
 
-/// The same members, with one replaced, or added at the end.
+/// Replaces the field `name`, or appends it if it is missing.
 pub(super) fn with(mut members: Members, name: &'static str, json: &str) -> Members {
     match members.iter_mut().find(|(present, _)| *present == name) {
         Some((_, present)) => json.clone_into(present),
@@ -141,13 +140,11 @@ pub(super) fn with(mut members: Members, name: &'static str, json: &str) -> Memb
     members
 }
 
-/// The same members without one.
 pub(super) fn without(mut members: Members, name: &str) -> Members {
     members.retain(|(present, _)| *present != name);
     members
 }
 
-/// The members as the text of a JSON object.
 pub(super) fn object(members: &Members) -> String {
     let members: Vec<String> = members
         .iter()
@@ -156,8 +153,8 @@ pub(super) fn object(members: &Members) -> String {
     format!("{{{}}}", members.join(","))
 }
 
-/// Signs any header and payload with the signing key. The signature is valid, so only the rules can
-/// refuse the token.
+/// Signs an arbitrary header and payload. The signature is valid, so only the validation rules can
+/// reject the token.
 pub(super) fn sign(keys: &SigningKeys, header: &[u8], payload: &[u8]) -> String {
     sign_text(keys, &format!("{}.{}", encode(header), encode(payload)))
 }

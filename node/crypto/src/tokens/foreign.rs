@@ -7,37 +7,35 @@ use jsonwebtoken::{Algorithm, DecodingKey, crypto};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// The most usable keys in a set. A token without `kid` is tried with each of them.
+/// Maximum number of usable keys in a set. A token without a `kid` is checked against all of them.
 const KEYS_MAX: usize = 100;
 
-/// Why a token or a key set cannot be used. No text has a part of the token.
+/// An error in a provider's token or key set. Messages never include any part of the token.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ForeignError {
-    /// Not three parts, or no JSON objects in them.
+    /// The token does not have three parts, or its header or payload is not a JSON object.
     #[error("is not a JWT")]
     Malformed,
-    /// A JWE.
+    /// The token is a JWE.
     #[error("is encrypted; disable token encryption at the identity provider")]
     Encrypted,
-    /// No signature, a shared secret, or an algorithm that is not implemented.
+    /// The token is unsigned, or uses a symmetric or unimplemented algorithm.
     #[error(
         "must be signed with RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA; choose such a key at the identity provider"
     )]
     Algorithm,
-    /// The header names extensions that a reader must understand.
     #[error("has the crit header, which Curfew does not support")]
     Critical,
-    /// The document is not a JSON Web Key Set.
     #[error("is not a JSON Web Key Set")]
     NoKeySet,
-    /// No key of the set can check a signature, or too many can.
+    /// The set contains no usable signing keys, or too many.
     #[error(
         "must contain 1 to {KEYS_MAX} public signing keys: RSA with 2048 bits or more, P-256, P-384 or Ed25519"
     )]
     KeyCount,
 }
 
-/// A JWT whose signature nobody has checked yet.
+/// An identity provider's JWT whose signature has not been verified yet.
 pub struct ForeignJwt {
     header: ForeignHeader,
     claims: Map<String, Value>,
@@ -54,10 +52,7 @@ struct ForeignHeader {
 }
 
 impl ForeignJwt {
-    /// Decodes a token. White space and a byte-order mark around it do not count.
-    ///
-    /// # Errors
-    /// [`ForeignError::Malformed`] or [`ForeignError::Encrypted`].
+    /// Decodes a token, ignoring surrounding whitespace and a leading byte order mark.
     pub fn decode(text: &str) -> Result<Self, ForeignError> {
         let text = text.trim_start_matches('\u{feff}').trim();
         let parts: Vec<&str> = text.splitn(6, '.').collect();
@@ -78,30 +73,30 @@ impl ForeignJwt {
         }
     }
 
-    /// Its claims.
     #[must_use]
     pub fn claims(&self) -> &Map<String, Value> {
         &self.claims
     }
 
-    /// Keeps only what the check of the signature needs. Parsed claims can be far larger than their text.
+    /// Drops the parsed claims, which can be far larger than their encoded form and are not needed
+    /// to verify the signature.
     #[must_use]
     pub fn without_claims(self) -> Self {
         let claims = Map::new();
         Self { claims, ..self }
     }
 
-    /// `typ` in lower case, without `application/`.
+    /// Returns the `typ` header in lowercase, without the `application/` prefix.
     #[must_use]
     pub fn typ(&self) -> Option<String> {
         let typ = self.header.typ.as_ref()?.to_ascii_lowercase();
         Some(typ.trim_start_matches("application/").to_owned())
     }
 
-    /// Checks that a public key can prove where the token comes from.
+    /// Checks that the token can be verified with a public key.
     ///
     /// # Errors
-    /// [`ForeignError::Algorithm`] or [`ForeignError::Critical`].
+    /// Fails if the algorithm is unsupported or the token has a `crit` header.
     pub fn must_be_verifiable(&self) -> Result<(), ForeignError> {
         if self.header.crit.is_some() {
             return Err(ForeignError::Critical);
@@ -133,14 +128,10 @@ enum KeyType {
     Ed25519,
 }
 
-/// The public keys of a provider.
 pub struct ForeignKeys(Vec<(Option<String>, KeyType, DecodingKey)>);
 
 impl ForeignKeys {
-    /// Reads a key set. Keys for encryption and of unknown types are left out.
-    ///
-    /// # Errors
-    /// [`ForeignError::NoKeySet`] or [`ForeignError::KeyCount`].
+    /// Parses a JWK Set, skipping encryption keys and unknown key types.
     pub fn read(set: &Value) -> Result<Self, ForeignError> {
         let keys = set["keys"].as_array().ok_or(ForeignError::NoKeySet)?;
         let for_signatures = keys
@@ -157,7 +148,7 @@ impl ForeignKeys {
         }
     }
 
-    /// Whether one of the keys has signed the token.
+    /// Returns true if the token was signed by one of these keys.
     #[must_use]
     pub fn have_signed(&self, jwt: &ForeignJwt) -> bool {
         let Some((algorithm, wanted)) = jwt.algorithm() else {
@@ -174,7 +165,7 @@ impl ForeignKeys {
 }
 
 fn public_key(jwk: &Value) -> Option<(KeyType, DecodingKey)> {
-    // Libraries differ in whether they write the leading zeros of a number.
+    // Strip leading zeros, because some libraries include them and others don't.
     let number = |name: &str| {
         let bytes = bytes(jwk[name].as_str()?)?;
         Some(

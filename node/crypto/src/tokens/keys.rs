@@ -1,5 +1,5 @@
-//! The decrypted keyring: the signing and verification keys, and the published documents. It is
-//! decoded once and shared by all threads.
+//! The decrypted keyring: the signing and verification keys, and their JWKS and PEM encodings. It
+//! is decoded once and shared by all threads.
 
 use super::private::PrivateKey;
 use super::public;
@@ -16,36 +16,27 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Why a keyring cannot be opened.
+/// An error from loading a keyring.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SigningKeyError {
-    /// The public key is not one of the record's algorithm, or the kid is not its thumbprint.
+    /// The public key is invalid for the record's algorithm, or its thumbprint does not match the
+    /// kid.
     #[error("signing key {0}: the public key does not match the kid")]
     Public(String),
-    /// The private key cannot be decrypted.
     #[error("signing key {kid}: {source}")]
-    Unwrap {
-        /// The kid of the key.
-        kid: String,
-        /// The reason.
-        source: UnwrapError,
-    },
-    /// The public key does not verify what the private key signs.
+    Unwrap { kid: String, source: UnwrapError },
     #[error("signing key {0}: the private key does not match the public key")]
     Pair(String),
-    /// A kid occurs twice.
     #[error("signing key {0} occurs twice in the keyring")]
     Twice(String),
-    /// More than one key has the state `Signing`.
     #[error("the keyring has more than one active signing key")]
     Signers,
 }
 
-/// An opened keyring. Cloning it copies a pointer.
+/// A decrypted keyring that is cheap to clone.
 #[derive(Clone)]
 pub struct SigningKeys(Arc<OpenKeyring>);
 
-/// The JWK Set of a cluster without published keys.
 const EMPTY_SET: &str = r#"{"keys":[]}"#;
 
 struct OpenKeyring {
@@ -57,56 +48,47 @@ struct OpenKeyring {
     /// The PEM of each published key, by kid.
     pems: BTreeMap<String, String>,
     remembered: Arc<RememberedJwts>,
-    /// Tells this keyring from the others that share `remembered`.
+    /// Distinguishes this keyring from others that share the same cache.
     epoch: u64,
 }
 
-/// The verified JWTs of a keyring and its successors. The keys change on Raft's thread, and dropping a
-/// full cache there would stop it: for each entry, `arc_swap` visits each thread of the process.
+/// A cache of verified JWTs, shared by a keyring and its successors. Keys are replaced on the Raft
+/// thread, which would stall if it had to drop a full cache, because `arc_swap` visits every thread
+/// for each entry.
 #[derive(Default)]
 struct RememberedJwts {
-    /// Created when the first JWT is remembered.
+    /// Allocated when the first JWT is cached.
     seen: OnceLock<Seen<KnownJwt>>,
     next_epoch: AtomicU64,
 }
 
-/// The capacity of the cache of verified JWTs, which skip signature verification. Each entry takes
-/// up to 1 KB, plus the JWT itself if another node minted it.
+/// Maximum number of cached JWTs. Each entry takes up to 1 KB, plus the JWT itself if another node
+/// minted it.
 const SEEN_MAX: usize = 65_536;
 
-/// The key that signs.
 pub(super) struct ActiveSigner {
     pub(super) kid: Arc<str>,
     alg: Alg,
     key: PrivateKey,
-    /// The encoded header of every JWT that this key signs, with the dot that follows it.
+    /// The encoded JWT header for this key, including the trailing dot.
     pub(super) header: String,
 }
 
-/// What the keyring says about a kid.
 pub(super) enum KidStatus {
-    /// The key verifies JWTs.
     Verifies(VerifyingKey),
-    /// The key has been retired.
     Retired,
     /// The key was withdrawn in an emergency.
     Withdrawn,
 }
 
 impl SigningKeys {
-    /// Opens a keyring for access tokens. Also decrypts the private keys of the signing key and the
-    /// next key, and signs with each. So an error appears now, and not after the next rotation.
-    ///
-    /// # Errors
-    /// See [`SigningKeyError`].
+    /// Loads a keyring for access tokens. The current and next private keys are both decrypted and
+    /// tested, so that a bad key is detected before the next rotation.
     pub fn open(keyring: &Keyring, ring: &SecretRing) -> Result<Self, SigningKeyError> {
         Self::open_for(keyring, ring, JwtTyp::AccessToken(()))
     }
 
-    /// Opens a keyring for JWTs of the type `typ`.
-    ///
-    /// # Errors
-    /// See [`SigningKeyError`].
+    /// Loads a keyring that mints JWTs with the given `typ` header.
     pub fn open_for(
         keyring: &Keyring,
         ring: &SecretRing,
@@ -115,11 +97,8 @@ impl SigningKeys {
         Self::open_with(keyring, ring, typ, Arc::default())
     }
 
-    /// Opens the keyring that replaces this one. It takes over the memory for verified JWTs, but trusts
-    /// none of them.
-    ///
-    /// # Errors
-    /// See [`SigningKeyError`].
+    /// Loads the keyring that replaces this one. The new keyring reuses the JWT cache's memory, but
+    /// ignores its existing entries.
     pub fn open_successor(
         &self,
         keyring: &Keyring,
@@ -176,20 +155,21 @@ impl SigningKeys {
         })))
     }
 
-    /// The kid of the key that signs; `None` before the cluster has its keys.
+    /// Returns the current signing key's ID, or `None` if the cluster has no keys yet.
     #[must_use]
     pub fn signing_kid(&self) -> Option<&str> {
         self.0.signer.as_ref().map(|signer| &*signer.kid)
     }
 
-    /// The algorithm of the key that signs; `None` before the cluster has its keys.
+    /// Returns the current signing key's algorithm, or `None` if the cluster has no keys yet.
     #[must_use]
     pub fn signing_alg(&self) -> Option<Alg> {
         self.0.signer.as_ref().map(|signer| signer.alg)
     }
 
-    /// The JWK Set (RFC 7517) as JSON text. It has the next, signing and verifying keys of the
-    /// signing key's algorithm, the oldest first. Nodes with the same keyring return the same text.
+    /// Returns the JWK Set (RFC 7517) for the current algorithm as JSON. It lists the next,
+    /// signing, and verifying keys, oldest first, and is identical on all nodes with the same
+    /// keyring.
     #[must_use]
     pub fn jwks(&self) -> &str {
         self.0
@@ -198,8 +178,8 @@ impl SigningKeys {
             .map_or(EMPTY_SET, |signer| self.jwks_of(signer.alg))
     }
 
-    /// The JWK Set of one algorithm. During a change of algorithm, keys of two algorithms are
-    /// published.
+    /// Returns the JWK Set for `alg`. While the algorithm is being changed, keys for both
+    /// algorithms are published.
     #[must_use]
     pub fn jwks_of(&self, alg: Alg) -> &str {
         let documents = Alg::ALL.iter().zip(&self.0.jwks);
@@ -209,13 +189,13 @@ impl SigningKeys {
             .map_or(EMPTY_SET, |(_, document)| document)
     }
 
-    /// The JWK Set of all algorithms, for verifiers that select keys by kid.
+    /// Returns a JWK Set that covers all algorithms, for verifiers that select keys by kid.
     #[must_use]
     pub fn jwks_of_all(&self) -> &str {
         &self.0.jwks_of_all
     }
 
-    /// A published key in PEM (SubjectPublicKeyInfo).
+    /// Returns a published key as a PEM-encoded `SubjectPublicKeyInfo`.
     #[must_use]
     pub fn pem(&self, kid: &str) -> Option<&str> {
         self.0.pems.get(kid).map(String::as_str)
@@ -225,17 +205,16 @@ impl SigningKeys {
         self.0.signer.as_ref()
     }
 
-    /// The remembered JWTs; `None` if there are none yet.
+    /// Returns the JWT cache, or `None` if nothing has been cached yet.
     pub(super) fn seen(&self) -> Option<&Seen<KnownJwt>> {
         self.0.remembered.seen.get()
     }
 
-    /// The remembered JWTs. Creates the memory for them if it does not exist yet.
     pub(super) fn seen_or_new(&self) -> &Seen<KnownJwt> {
         self.0.remembered.seen.get_or_init(|| Seen::new(SEEN_MAX))
     }
 
-    /// A remembered JWT counts only if it has this epoch.
+    /// Returns this keyring's epoch. Cached JWTs from other epochs must be ignored.
     pub(super) fn epoch(&self) -> u64 {
         self.0.epoch
     }
@@ -271,19 +250,18 @@ impl ActiveSigner {
         }
     }
 
-    /// The signature of `message`, in base64url.
+    /// Signs `message` and returns the base64url-encoded signature.
     pub(super) fn sign(&self, message: &str) -> Option<String> {
         self.key.sign(message)
     }
 
-    /// The length of each signature, characters.
     pub(super) fn signature_chars(&self) -> usize {
         signature_chars(self.alg)
     }
 }
 
-/// The length of a signature in base64url, characters: 64 bytes, or 256 bytes for an RSA key of
-/// 2048 bits.
+/// Returns the length of a base64url-encoded signature. A raw signature is 64 bytes, or 256 bytes
+/// for RSA-2048.
 pub(super) const fn signature_chars(alg: Alg) -> usize {
     match alg {
         Alg::Es256(()) | Alg::EdDsa(()) => 86,
@@ -331,7 +309,7 @@ fn open_private(
     Ok(key)
 }
 
-/// The public key as a JWK. Fails if the kid is not its thumbprint.
+/// Converts the public key to a JWK. Fails if its thumbprint does not match the kid.
 fn public_jwk(record: &SigningKeyRecord) -> Result<Jwk, SigningKeyError> {
     public::jwk(record).ok_or_else(|| SigningKeyError::Public(record.kid.clone()))
 }
@@ -417,8 +395,8 @@ mod tests {
         assert_eq!(one.jwks(), other.jwks());
     }
 
-    /// During a change of algorithm, each document has the keys of one algorithm. The default
-    /// document has those of the signing key's algorithm.
+    /// While the algorithm is being changed, the default JWK Set follows the current signing key's
+    /// algorithm.
     #[test]
     fn each_document_has_one_algorithm() {
         let mut keyring = keyring_of(Alg::Es256(())).clone();
@@ -477,7 +455,8 @@ mod tests {
         }
     }
 
-    /// Computes RFC 7638 by hand: the members sorted by name, no spaces, SHA-256.
+    /// Computes the RFC 7638 thumbprint independently, as the SHA-256 of compact JSON with sorted
+    /// fields.
     #[test]
     fn a_kid_is_the_thumbprint_of_its_key() {
         for alg in Alg::ALL {
@@ -529,7 +508,7 @@ mod tests {
     #[test]
     fn damaged_keyring_does_not_open() {
         type Damage = fn(&mut Keyring);
-        /// The expected error, from the kids of the signing key and the next key.
+        /// Builds the expected error from the kids of the current and next keys.
         type Expected = fn(&str, &str) -> SigningKeyError;
         let table: &[(&str, Damage, Expected)] = &[
             (

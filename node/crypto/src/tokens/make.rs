@@ -9,17 +9,17 @@ use aws_lc_rs::signature::{
 };
 use curfew_model::domain::{Alg, Keyring, Policy, SigningKeyRecord, SigningKeyState, Timestamp};
 
-/// Makes a key pair. Its kid is the RFC 7638 thumbprint of the public key. The private key is
-/// encrypted under the first cluster secret. `nonce` must be new random bytes for each key.
+/// Generates a key pair whose kid is the RFC 7638 thumbprint of the public key. The private key is
+/// encrypted with the first cluster secret. `nonce` must be random and never reused.
 ///
-/// If `state` is `Signing`, the key signs from `now`. The caller must set `max_jwt_ttl_seconds`,
-/// which is 0 here.
+/// If `state` is `Signing`, the key becomes active at `now`. The caller must set
+/// `max_jwt_ttl_seconds`, which defaults to 0.
 ///
-/// An RSA key takes tenths of a second, sometimes more. Never make one on a thread that answers
-/// requests.
+/// Generating an RSA key can take hundreds of milliseconds or more, so never do it on a thread that
+/// serves requests.
 ///
 /// # Panics
-/// When the operating system gives no random bytes.
+/// Panics if the operating system's RNG fails.
 #[must_use]
 pub fn make_key(
     ring: &SecretRing,
@@ -36,8 +36,8 @@ pub fn make_key(
         };
         let kid = public::thumbprint(alg, &public)
             .expect("the public part of a key that was just made has its form");
-        // One kid in 64 would start with a dash. Every command line would take it for an option,
-        // also in an emergency.
+        // Retry if the kid starts with a dash (1 in 64), because command-line tools would parse it
+        // as an option.
         if !kid.starts_with('-') {
             break (kid, private, public);
         }
@@ -59,8 +59,9 @@ pub fn make_key(
     }
 }
 
-/// The keyring of a new cluster: a signing key and the next key, for the algorithm of the policy.
-/// Both nonces must be new random bytes. Takes twice as long as [`make_key`].
+/// Generates the current and next signing keys for a new cluster, using the policy's algorithm.
+/// Calls [`generate_signing_key`] twice, so it can be slow. Both nonces must be random and never
+/// reused.
 #[must_use]
 pub fn first_keyring(
     ring: &SecretRing,
@@ -83,7 +84,7 @@ pub fn first_keyring(
     }
 }
 
-/// The PKCS#8 document and the public key of a new key pair.
+/// A PKCS#8 private key and its public key.
 type Made = (Vec<u8>, Vec<u8>);
 
 fn es256() -> Made {

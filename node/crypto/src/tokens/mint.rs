@@ -43,10 +43,8 @@ pub const RESERVED_CLAIMS: &[&str] = &[
     "sub_id",
 ];
 
-/// The reason a JWT could not be minted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MintError {
-    /// The cluster has no signing key.
     #[error("there is no signing key")]
     NoSigningKey,
     /// The session's absolute expiration time has passed.
@@ -61,15 +59,12 @@ pub enum MintError {
     /// The session is anonymous, and anonymous sessions have no JWT.
     #[error("the session has no user")]
     NoUser,
-    /// The session has no audience.
     #[error("the session has no audience")]
     NoAudience,
-    /// The signing operation failed.
     #[error("the signing key failed to sign the JWT")]
     Signing,
 }
 
-/// The inputs for minting a JWT.
 #[derive(Clone, Copy, Debug)]
 pub struct Mint<'a> {
     /// The `iss` claim.
@@ -84,12 +79,10 @@ pub struct Mint<'a> {
     pub jti: [u8; 16],
 }
 
-/// A JWT presented by a caller.
 #[derive(Clone, Copy, Debug)]
 pub struct HeldJwt<'a> {
     /// The encoded JWT.
     pub jwt: &'a str,
-    /// Its verified claims.
     pub says: &'a VerifiedJwt,
 }
 
@@ -102,15 +95,15 @@ pub struct Minted {
     pub issued_at: Timestamp,
     /// The `exp` claim.
     pub expires_at: Timestamp,
-    /// The ID of the key that signed it.
+    /// The ID of the signing key.
     pub kid: Arc<str>,
-    /// The version of the session record that it was minted from.
+    /// The version of the session record that the JWT was minted from.
     pub version: u64,
 }
 
 impl Minted {
-    /// Whether this JWT can be reused instead of minting a new one. More than half of its lifetime
-    /// must remain, and it must have been signed by the current signing key.
+    /// Returns true if this JWT can be reused instead of minting a new one. More than half of its
+    /// lifetime must remain, and it must have been signed by the current signing key.
     ///
     /// It must also have been minted from exactly this version of the session record. A JWT from an
     /// earlier version lacks the latest changes, and one from a later version exposes changes that
@@ -120,7 +113,7 @@ impl Minted {
         now < self.serves_until() && &*self.kid == signing_kid && self.version == session.version
     }
 
-    /// The time at which half of the JWT's lifetime has elapsed.
+    /// Returns the midpoint of the JWT's lifetime.
     #[must_use]
     pub fn serves_until(&self) -> Timestamp {
         self.issued_at
@@ -147,9 +140,6 @@ impl fmt::Debug for Minted {
 impl SigningKeys {
     /// Mints a JWT. The policy determines its TTL, but it expires no later than the second in which
     /// the session expires.
-    ///
-    /// # Errors
-    /// See [`MintError`].
     pub fn mint(&self, mint: Mint<'_>) -> Result<Minted, MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
         let (iat, exp) = iat_and_exp(&mint)?;
@@ -172,7 +162,7 @@ impl SigningKeys {
         })
     }
 
-    /// Converts a [`VerifiedJwt`] into a [`Minted`], as if this node had minted it. Returns `None`
+    /// Converts a verified JWT into a [`MintedJwt`], as if this node had minted it. Returns `None`
     /// unless its payload is byte-for-byte what `mint` would have produced at that time.
     #[must_use]
     pub fn recognise(&self, held: HeldJwt<'_>, mint: Mint<'_>) -> Option<Minted> {
@@ -200,13 +190,10 @@ impl SigningKeys {
         })
     }
 
-    /// Checks, without signing, that a JWT minted from `mint` would be within the size limit. Call
-    /// this before creating or changing a session, with a `rev` at least as large as the one that
-    /// the session will get. The check assumes the longest signature, so that switching algorithms
-    /// cannot leave a session without a JWT.
-    ///
-    /// # Errors
-    /// The same as [`mint`](Self::mint).
+    /// Checks, without signing, that the JWT would be within the size limit. Call this before
+    /// creating or changing a session, with a `rev` at least as large as the one that the session
+    /// will get. The check assumes the longest signature, so that switching algorithms cannot leave
+    /// a session without a JWT.
     pub fn fits(&self, mint: Mint<'_>) -> Result<(), MintError> {
         let signer = self.signer().ok_or(MintError::NoSigningKey)?;
         let (iat, exp) = iat_and_exp(&mint)?;
@@ -245,16 +232,14 @@ fn payload_bytes_max(mint: &Mint<'_>) -> Option<usize> {
         .chain(session.audience.iter().map(String::as_str))
         .chain(session.factors.iter().map(|factor| factor.method.as_str()))
         .chain(session.actor.iter().map(|actor| actor.user_id.as_str()));
-    // One extra byte per string, once multiplied, covers its quotes and comma.
+    // Add one byte per string. Multiplied by `ESCAPED_BYTES_MAX`, it covers the quotes and the
+    // comma.
     let bytes: usize = texts.map(|text| text.len() + 1).sum();
     Some(PAYLOAD_FRAME_BYTES + ESCAPED_BYTES_MAX * bytes)
 }
 
 /// Returns the claims that the session's JWT would contain, except `jti`, for a caller that holds
 /// the session token. `exp` is the time at which the session expires if it is not used again.
-///
-/// # Errors
-/// The same as [`SigningKeys::mint`].
 pub fn said_of(mint: &Mint<'_>) -> Result<Map<String, Value>, MintError> {
     let (from, until) = (
         mint.session.started_at.unix_seconds(),
@@ -298,9 +283,9 @@ fn iat_and_exp(mint: &Mint<'_>) -> Result<(u64, u64), MintError> {
     Ok((iat, iat.saturating_add(ttl_seconds(mint)).min(last)))
 }
 
-/// The JWT's TTL, capped at half of the idle timeout. An idle session expires without a revocation,
-/// so its JWT must not remain valid much longer. The policy's own idle timeout is at least twice
-/// the JWT TTL.
+/// Returns the JWT's TTL, capped at half of the idle timeout. An idle session expires without a
+/// revocation, so its JWT must not remain valid much longer. The policy's own idle timeout is at
+/// least twice the JWT TTL.
 fn ttl_seconds(mint: &Mint<'_>) -> u64 {
     let idle = mint
         .session
@@ -309,9 +294,9 @@ fn ttl_seconds(mint: &Mint<'_>) -> u64 {
     mint.policy.jwt_ttl_seconds.min(idle)
 }
 
-/// How far to backdate `iat`. Most JWT libraries reject an `iat` in the future, many without any
-/// leeway, so a service with a slow clock would reject a new JWT. The policy's leeway specifies how
-/// slow a clock may be. A short-lived JWT loses at most a quarter of its lifetime.
+/// Returns how far to backdate `iat`: the policy's leeway, capped at a quarter of the JWT's
+/// lifetime. Most JWT libraries reject an `iat` in the future, so a service with a slow clock would
+/// otherwise reject a new JWT.
 fn backdate_seconds(mint: &Mint<'_>) -> u64 {
     mint.policy.leeway_seconds.min(ttl_seconds(mint) / 4)
 }
@@ -335,8 +320,8 @@ struct MintedClaims<'a> {
     auth_time: u64,
     acr: Acr,
     amr: Vec<&'a str>,
-    /// The session's most recent change that had to apply immediately. Verifiers reject JWTs from
-    /// before that change.
+    /// The log index of the session's last change that had to take effect immediately. Verifiers
+    /// reject JWTs minted before that change.
     #[serde(skip_serializing_if = "Option::is_none")]
     curfew_change: Option<u64>,
     /// The staff member who is impersonating the user (RFC 8693, section 4.1).
@@ -346,7 +331,6 @@ struct MintedClaims<'a> {
     own: Map<String, Value>,
 }
 
-/// The `act` claim.
 #[derive(Serialize)]
 struct ActClaim<'a> {
     sub: &'a str,
@@ -395,8 +379,8 @@ fn audience(session: &Session) -> Result<AudienceClaim<'_>, MintError> {
     }
 }
 
-/// The time of the most recent authentication factor, or the session's creation time if it has no
-/// factors.
+/// Returns the time of the most recent authentication factor, or the session's creation time if it
+/// has no factors.
 fn auth_time(session: &Session) -> Timestamp {
     session
         .factors
@@ -406,7 +390,7 @@ fn auth_time(session: &Session) -> Timestamp {
         .unwrap_or(session.started_at)
 }
 
-/// The factors' distinct methods, in order of first appearance.
+/// Returns the distinct authentication methods, in order of first appearance.
 fn methods(session: &Session) -> Vec<&str> {
     let mut methods = Vec::new();
     for factor in &session.factors {
@@ -652,8 +636,8 @@ mod tests {
             expires_at: NOW.plus_ms(ms),
             ..session()
         };
-        // `NOW` is half a second past a whole second, so a session that expires in 1,499 ms reaches
-        // only one more whole second.
+        // `NOW` falls on a half second, so an expiry 1,499 ms later rounds down to
+        // `NOW_SECONDS + 1`.
         for (left_ms, life_seconds) in [
             (86_400_000, 295),
             (295_000, 295),

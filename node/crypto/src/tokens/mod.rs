@@ -4,9 +4,9 @@
 //! time and random bytes. Nothing here reads a clock, a disk or the network, and nothing here knows
 //! whether a session is active.
 //!
-//! `curfew_verifier::jwt`, which nodes and verifiers share, defines what a valid JWT looks like.
-//! This module adds what only a node knows: which of its keys are still valid for verification, and
-//! which JWTs it minted itself.
+//! `curfew_verifier::jwt` defines the validation rules that nodes and verifiers share. This module
+//! adds the node-specific checks: whether the signing key is still valid, and whether this node
+//! minted the JWT.
 
 mod api_key;
 mod der;

@@ -1,4 +1,4 @@
-//! Private keys that are ready to sign.
+//! Signing with decrypted private keys.
 //!
 //! `jsonwebtoken` signs ES256 and EdDSA. Its signer holds the parsed key but is not `Send`, so each
 //! thread creates its own. Its RSA signer parses the key for every signature, so RS256 calls aws-lc
@@ -16,27 +16,27 @@ use jsonwebtoken::crypto::aws_lc::DEFAULT_PROVIDER;
 use std::cell::Cell;
 use std::sync::{Arc, Weak};
 
-/// A private key.
 pub(super) enum PrivateKey {
     Curve(Alg, Arc<EncodingKey>),
     Rs256(RsaKeyPair),
 }
 
-/// A signer, and the key from which it was made.
+/// A thread-local signer and the key that it was created from.
 struct ThreadSigner {
-    /// Keeps the address of the key from being used for another one.
+    /// The weak reference prevents another key from being allocated at the same address.
     key: Weak<EncodingKey>,
     signer: Box<dyn JwtSigner>,
 }
 
 thread_local! {
-    /// The signer that this thread used last. Only one key of a cluster signs at a time.
+    /// This thread's most recently used signer. One entry is enough, because a cluster has only one
+    /// active signing key.
     static SIGNER: Cell<Option<ThreadSigner>> = const { Cell::new(None) };
 }
 
 impl PrivateKey {
-    /// Takes a PKCS#8 document. If it holds no key of this algorithm, either this or
-    /// [`Self::sign`] returns `None`. Does not check that the key fits its public key.
+    /// Loads a PKCS#8 key without checking it against its public key. If the key is invalid for
+    /// `alg`, either this function or [`Self::sign`] returns `None`.
     pub(super) fn open(alg: Alg, pkcs8: &[u8]) -> Option<Self> {
         let key = match alg {
             Alg::Es256(()) => EncodingKey::from_ec_der(pkcs8),
@@ -46,9 +46,9 @@ impl PrivateKey {
         Some(Self::Curve(alg, Arc::new(key)))
     }
 
-    /// The signature of `message` in base64url (RFC 7518 sections 3.3 and 3.4, RFC 8037 section
-    /// 3.1). aws-lc's generator draws the ECDSA nonces. Each process seeds it from the operating
-    /// system, so two nodes that sign at the same time use different nonces (RFC 8725 section 3.2).
+    /// Returns the base64url-encoded signature of `message` (RFC 7518 sections 3.3 and 3.4, RFC
+    /// 8037 section 3.1). ECDSA nonces come from aws-lc's RNG, which each process seeds from the
+    /// operating system, so nodes never share a nonce (RFC 8725 section 3.2).
     pub(super) fn sign(&self, message: &str) -> Option<String> {
         let signature = match self {
             Self::Curve(alg, key) => sign_on_this_thread(*alg, key, message.as_bytes())?,

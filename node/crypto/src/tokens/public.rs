@@ -1,4 +1,4 @@
-//! A public key in the forms that verifiers read: a JWK with its thumbprint, and a PEM.
+//! Encodes public keys as JWK and PEM, and computes their thumbprints.
 
 use super::der::{self, DerReader};
 use base64::Engine as _;
@@ -11,27 +11,26 @@ use jsonwebtoken::jwk::{
     RSAKeyParameters, RSAKeyType, ThumbprintHash,
 };
 
-/// The length of the modulus of a cluster's RSA keys, bytes: 2048 bits.
+/// Clusters use 2048-bit RSA keys.
 const MODULUS_BYTES: usize = 256;
-/// The exponent of a cluster's RSA keys: 65537.
+/// The RSA public exponent, 65537.
 const EXPONENT: &[u8] = &[1, 0, 1];
-/// The length of a line in a PEM, characters (RFC 7468, section 2).
+/// See RFC 7468, section 2.
 const PEM_LINE: usize = 64;
 
-// The AlgorithmIdentifiers of a SubjectPublicKeyInfo, in DER.
+// DER-encoded `AlgorithmIdentifier` values for `SubjectPublicKeyInfo`.
 /// id-ecPublicKey, with the curve secp256r1 (RFC 5480, section 2.1.1).
 const EC_P256: &[u8] = &[
     0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06, 0x08, 0x2a, 0x86, 0x48,
     0xce, 0x3d, 0x03, 0x01, 0x07,
 ];
-/// rsaEncryption, with NULL (RFC 3279, section 2.3.1).
+/// rsaEncryption, with NULL parameters (RFC 3279, section 2.3.1).
 const RSA: &[u8] = &[
     0x30, 0x0d, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01, 0x05, 0x00,
 ];
 /// id-Ed25519 (RFC 8410, section 3).
 const ED25519: &[u8] = &[0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70];
 
-/// The algorithm, as jsonwebtoken names it.
 pub(super) fn algorithm(alg: Alg) -> Algorithm {
     match alg {
         Alg::Es256(()) => Algorithm::ES256,
@@ -40,7 +39,7 @@ pub(super) fn algorithm(alg: Alg) -> Algorithm {
     }
 }
 
-/// The RFC 7638 thumbprint of a public key; `None` if the key does not belong to the algorithm.
+/// Returns the RFC 7638 thumbprint of a public key, or `None` if the key is invalid for `alg`.
 pub(super) fn thumbprint(alg: Alg, public: &[u8]) -> Option<String> {
     let jwk = Jwk {
         common: CommonParameters::default(),
@@ -49,8 +48,8 @@ pub(super) fn thumbprint(alg: Alg, public: &[u8]) -> Option<String> {
     jwk.thumbprint(ThumbprintHash::SHA256).ok()
 }
 
-/// The public key as a JWK (RFC 7517). `None` if the key does not belong to the algorithm, or the
-/// kid is not its thumbprint.
+/// Converts the public key to a JWK (RFC 7517). Returns `None` if the key is invalid for its
+/// algorithm or its thumbprint does not match the kid.
 pub(super) fn jwk(record: &SigningKeyRecord) -> Option<Jwk> {
     if thumbprint(record.alg, &record.public)? != record.kid {
         return None;
@@ -75,7 +74,7 @@ fn parameters(alg: Alg, public: &[u8]) -> Option<AlgorithmParameters> {
     }
 }
 
-/// Reads an uncompressed point of P-256 (SEC 1 section 2.3.3).
+/// Parses an uncompressed P-256 point (SEC 1 section 2.3.3).
 fn point(public: &[u8]) -> Option<AlgorithmParameters> {
     let (4, coordinates) = public.split_first().map(|(form, rest)| (*form, rest))? else {
         return None;
@@ -94,7 +93,7 @@ fn point(public: &[u8]) -> Option<AlgorithmParameters> {
     ))
 }
 
-/// Reads an `RSAPublicKey` (RFC 8017 appendix A.1.1). Accepts only the size and the exponent that
+/// Parses an `RSAPublicKey` (RFC 8017 appendix A.1.1). Accepts only the key size and exponent that
 /// clusters use.
 fn rsa(public: &[u8]) -> Option<AlgorithmParameters> {
     let mut whole = DerReader::new(public);
@@ -113,7 +112,7 @@ fn rsa(public: &[u8]) -> Option<AlgorithmParameters> {
     fits.then_some(AlgorithmParameters::RSA(parameters))
 }
 
-/// Reads a public key of Ed25519 (RFC 8032 section 5.1.5).
+/// Parses an Ed25519 public key (RFC 8032 section 5.1.5).
 fn ed25519(public: &[u8]) -> Option<AlgorithmParameters> {
     let (key_type, curve) = (OctetKeyPairType::OctetKeyPair, EllipticCurve::Ed25519);
     (public.len() == 32).then(|| {
@@ -129,7 +128,7 @@ fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The public key as a SubjectPublicKeyInfo (RFC 5280, section 4.1) in PEM.
+/// Encodes the public key as a PEM `SubjectPublicKeyInfo` (RFC 5280, section 4.1).
 pub(super) fn pem(alg: Alg, public: &[u8]) -> String {
     let algorithm = match alg {
         Alg::Es256(()) => EC_P256,

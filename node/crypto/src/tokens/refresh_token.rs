@@ -1,4 +1,5 @@
-//! The refresh token of a rotating session. `curfew_model::domain::Rotation` has the rules.
+//! Refresh tokens for rotating sessions. See `curfew_model::domain::Rotation` for the rotation
+//! rules.
 
 use super::session_token::sha256;
 use base64::Engine as _;
@@ -7,7 +8,7 @@ use curfew_model::domain::{
     HashedRefreshToken, SESSION_TOKEN_PREFIX, Timestamp, TokenHash, decode_exact,
 };
 
-/// A session's secret, with the nonces that place this token in the session's chain of tokens.
+/// A session's secret, plus the nonces that identify this token and its parent.
 pub struct RefreshToken {
     secret: [u8; 32],
     parent: [u8; 16],
@@ -16,7 +17,8 @@ pub struct RefreshToken {
 }
 
 impl RefreshToken {
-    /// The first token of a secret. It is deterministic, so an idempotent retry can rebuild it.
+    /// Creates a session's initial token. It is deterministic, so an idempotent retry can rebuild
+    /// it.
     #[must_use]
     pub fn first(secret: [u8; 32], started_at: Timestamp) -> Self {
         Self {
@@ -27,7 +29,8 @@ impl RefreshToken {
         }
     }
 
-    /// A child of this token. `nonce` must be random, so that two holders of a token diverge.
+    /// Creates the next token in the chain. `nonce` must be random, so that two holders of the same
+    /// token get different successors.
     #[must_use]
     pub fn successor(&self, nonce: [u8; 16], now: Timestamp) -> Self {
         Self {
@@ -54,7 +57,7 @@ impl RefreshToken {
         })
     }
 
-    /// The token as text. Call this only for the response that delivers the token.
+    /// Encodes the token. Call this only for the response that delivers it.
     #[must_use]
     pub fn reveal(&self) -> String {
         let issued_at = self.issued_at.0.to_be_bytes();
@@ -62,7 +65,7 @@ impl RefreshToken {
         format!("{SESSION_TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// The form of the token that can be stored in the log.
+    /// Returns the hashed token, which is safe to store in the log.
     #[must_use]
     pub fn hashed(&self) -> HashedRefreshToken {
         HashedRefreshToken {
@@ -81,8 +84,8 @@ impl RefreshToken {
     }
 }
 
-/// The hash of a generated session secret. A rotating session's secret is hashed with a prefix, so
-/// that extracting it from a refresh token does not yield a session token.
+/// Hashes a generated session secret. A rotating session's secret is hashed with a prefix, so that
+/// a secret extracted from a refresh token cannot be used as a session token.
 #[must_use]
 pub fn hash_of_secret(secret: &[u8; 32], is_rotating: bool) -> TokenHash {
     TokenHash(match is_rotating {

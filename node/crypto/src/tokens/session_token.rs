@@ -1,4 +1,4 @@
-//! The session token: an opaque secret that lives as long as its session.
+//! Session tokens: opaque secrets that are valid for the lifetime of a session.
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::{digest, hmac};
@@ -7,19 +7,19 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_model::domain::{InvalidId, SESSION_TOKEN_PREFIX, SecretHash, TokenHash, decode_exact};
 use std::fmt;
 
-/// 256 random bits. The token is shown once and stored only as a hash. Compare tokens by that hash.
+/// A random 256-bit token. It is returned to the client once, and only its hash is stored or
+/// compared.
 pub struct SessionToken([u8; 32]);
 
 impl SessionToken {
-    /// Creates a token from random bytes that the caller has generated.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// A session token that is bound to an API key: random bytes, and the MAC of the key's hash
-    /// under them. The token fits no other API key. After a rotation, it does not fit the new
-    /// secret either. So the state need not store which secret opened a console.
+    /// Creates a token bound to an API key. The token consists of `random` followed by an HMAC of
+    /// the key's hash, keyed with `random`. Rotating the API key invalidates the token, so the
+    /// state need not record which secret was used to log in to the console.
     #[must_use]
     pub fn standing_for(random: [u8; 16], key: &SecretHash) -> Self {
         let mac = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &random), &key.0);
@@ -29,23 +29,23 @@ impl SessionToken {
         Self(bytes)
     }
 
-    /// Whether the token was made by [`Self::standing_for`] with this API key.
+    /// Returns true if the token was created by [`Self::for_api_key`] with this key.
     #[must_use]
     pub fn stands_for(&self, key: &SecretHash) -> bool {
         let random = std::array::from_fn(|at| self.0[at]);
         verify_slices_are_equal(&Self::standing_for(random, key).0, &self.0).is_ok()
     }
 
-    /// Its bytes, to show the token again in the response to a retry.
+    /// Returns the raw bytes, so that a retried request can receive the same token.
     #[must_use]
     pub fn into_bytes(self) -> [u8; 32] {
         self.0
     }
 
-    /// Reads `cft_` and 43 characters of base64url.
+    /// Parses `cft_` followed by 43 base64url characters.
     ///
     /// # Errors
-    /// Says what a session token looks like. Repeats nothing of `text`.
+    /// The error describes the expected format and never includes the input.
     pub fn parse(text: &str) -> Result<Self, InvalidId> {
         let body = text.strip_prefix(SESSION_TOKEN_PREFIX);
         body.and_then(decode_exact).map(Self).ok_or(InvalidId(
@@ -53,36 +53,35 @@ impl SessionToken {
         ))
     }
 
-    /// The text of the token. Call this only for the response that hands the token out.
+    /// Encodes the token. Call this only for the response that delivers it.
     #[must_use]
     pub fn reveal(&self) -> String {
         format!("{SESSION_TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(self.0))
     }
 
-    /// SHA-256 of the token's 32 bytes; the state finds the session by it. 256 random bits need no
-    /// salt and no slow hash.
+    /// Returns the SHA-256 hash used to look up the session. The token has 256 bits of entropy, so
+    /// it needs neither a salt nor a slow hash.
     #[must_use]
     pub fn hash(&self) -> TokenHash {
         TokenHash(sha256(&self.0))
     }
 }
 
-/// The hash for finding the session of a presented token. If the text is not a valid token, the
-/// hash belongs to no session.
+/// Returns the lookup hash for a token presented by a client. A malformed token is hashed verbatim
+/// instead of being rejected.
 #[must_use]
 pub fn hash_of_presented(text: &str) -> TokenHash {
     SessionToken::parse(text)
         .map_or_else(|_| TokenHash(sha256(text.as_bytes())), |token| token.hash())
 }
 
-/// The hash for finding the session under a key that an application has chosen.
+/// Returns the lookup hash for a session key chosen by an application.
 #[must_use]
 pub fn hash_of_key(key: &[u8]) -> TokenHash {
     std::str::from_utf8(key).map_or_else(|_| TokenHash(sha256(key)), hash_of_presented)
 }
 
-/// Derives a session ID that belongs to no session from a string that is not a valid session ID.
-/// The same string always produces the same bytes.
+/// Deterministically maps a malformed session ID to a well-formed ID that matches no session.
 #[must_use]
 pub fn nobodys_id(text: &str) -> [u8; 16] {
     let hash = sha256(text.as_bytes());
@@ -143,7 +142,7 @@ mod tests {
             format!(" {good}"),
             format!("{good}A"),
             good[..46].to_owned(),
-            // The last character of 32 bytes in base64url has two unused bits, which must be zero.
+            // Encoding 32 bytes leaves two unused bits in the last character, which must be zero.
             format!("{}9", &good[..46]),
             good.replace('_', "/"),
         ];

@@ -1,5 +1,5 @@
-//! Compares our PEM files with those of the public Wycheproof vectors. Tests of
-//! `curfew_verifier::jwt` check the signatures of the vectors.
+//! Checks our PEM encoding against the Wycheproof test vectors. Their signatures are tested in
+//! `curfew_verifier::jwt`.
 
 use super::public;
 use curfew_model::domain::Alg;

@@ -1,5 +1,5 @@
-//! Verifies JWTs. Applies the rules of `curfew_verifier::jwt`, and adds what only a node knows
-//! about the JWT's signing key.
+//! Verifies JWTs by applying the rules in `curfew_verifier::jwt` and checking the status of the
+//! signing key.
 //!
 //! A verified JWT was signed by this cluster and is intended for the caller's audience. The state
 //! determines whether its session is active. The reason for a rejection is only for the operator;
@@ -17,17 +17,14 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Why a JWT is refused. The text never repeats any part of the token.
+/// The reason a JWT was rejected. Messages never include any part of the token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
-    /// The JWT breaks a rule that does not depend on the keys of this cluster, or its signature is
-    /// wrong.
+    /// The JWT's format, claims, or signature is invalid.
     #[error(transparent)]
     Jwt(#[from] JwtError),
-    /// `kid` names no key of this cluster.
     #[error("the token specifies a signing key that this cluster does not have")]
     UnknownKey,
-    /// The key has been retired.
     #[error("the token's signing key has been retired")]
     RetiredKey,
     /// The key was withdrawn in an emergency.
@@ -35,12 +32,12 @@ pub enum VerifyError {
     WithdrawnKey,
 }
 
-/// The claims of a verified JWT. Cloning it copies a pointer.
+/// The claims of a verified JWT. Cloning is cheap.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VerifiedJwt {
     claims: Arc<Claims>,
-    /// Whether the JWT has expired, leeway included. Can be true only with
-    /// [`Expect::allow_expired`].
+    /// Whether the JWT has expired, allowing for leeway. This is always false unless
+    /// [`Expect::allow_expired`] is set.
     pub expired: bool,
 }
 
@@ -53,7 +50,7 @@ impl Deref for VerifiedJwt {
 }
 
 impl VerifiedJwt {
-    /// Wraps claims that were verified.
+    /// Wraps claims that the caller has already verified.
     #[must_use]
     pub fn new(claims: impl Into<Arc<Claims>>, expired: bool) -> Self {
         Self {
@@ -62,21 +59,18 @@ impl VerifiedJwt {
         }
     }
 
-    /// The id of the session.
     #[must_use]
     pub fn sid(&self) -> SessionId {
         SessionId(self.session_id.0)
     }
 
-    /// The factors that this JWT proves, if the session has more. `None` if the JWT proves all of
-    /// them. The other factors were added after the JWT was made, and the user then got a new
-    /// session token. A caller that has only the old JWT may not be that user, so these factors
-    /// must not count for it.
+    /// Returns the subset of the session's factors that this JWT attests to, or `None` if it covers
+    /// all of them. Factors added after the JWT was minted must not be credited to its holder, who
+    /// may not be the user who reauthenticated and received a new session token.
     #[must_use]
     pub fn lesser_factors(&self, session: &Session) -> Option<Vec<Factor>> {
         if session.version == 1 {
-            // Nothing was ever added to the record. This is true of most sessions, and saves
-            // reading the claims.
+            // Most sessions are never modified, so avoid parsing the claims.
             return None;
         }
         let auth_time = self
@@ -99,10 +93,7 @@ impl VerifiedJwt {
 }
 
 impl SigningKeys {
-    /// Verifies a JWT.
-    ///
-    /// # Errors
-    /// See [`VerifyError`].
+    /// Verifies a JWT's signature and claims.
     pub fn verify(&self, jwt: &str, expect: Expect<'_>) -> Result<VerifiedJwt, VerifyError> {
         let (jws, key) = self.read(jwt)?;
         key.check(&jws).map_err(JwtError::Jws)?;
@@ -113,9 +104,8 @@ impl SigningKeys {
         })
     }
 
-    /// Verifies a JWT again that was verified under these keys before. Only the expected audience
-    /// and the time may have changed, so only they are checked. `None` if the JWT is not
-    /// remembered, or `is_issuer` rejects its issuer.
+    /// Verifies a cached JWT, rechecking only its audience and timestamps. Returns `None` if the
+    /// JWT is not cached for this keyring or `accepts_issuer` rejects its issuer.
     pub fn verify_again(
         &self,
         jwt: &str,
@@ -139,7 +129,7 @@ impl SigningKeys {
         Some(verdict.map(|()| verified()).map_err(VerifyError::Jwt))
     }
 
-    /// Remembers a JWT of this issuer that was verified under these keys.
+    /// Caches a JWT that was verified with this keyring.
     pub fn remember(&self, jwt: Arc<str>, issuer: &str, verified: &VerifiedJwt) {
         let proven = KnownJwt {
             jwt,
@@ -150,11 +140,8 @@ impl SigningKeys {
         self.seen_or_new().put(Arc::new(proven));
     }
 
-    /// Checks everything in a JWT except its signature. Until it is [proven](Unproven::prove), its
-    /// claims may be used only to look up a JWT that this node has made.
-    ///
-    /// # Errors
-    /// See [`VerifyError`].
+    /// Validates everything except the signature. Until [`UnverifiedJwt::verify_signature`]
+    /// succeeds, the claims may be used only to look up a JWT that this node minted.
     pub fn inspect<'a>(
         &'a self,
         jwt: &'a str,
@@ -175,7 +162,6 @@ impl SigningKeys {
         })
     }
 
-    /// Splits a JWT, and finds the key that it names.
     fn read<'a>(&self, jwt: &'a str) -> Result<(Jws<'a>, &VerifyingKey), VerifyError> {
         let jws = Jws::parse_jwt(jwt)?;
         match self.known(jws.kid()) {
@@ -187,10 +173,10 @@ impl SigningKeys {
     }
 }
 
-/// A verified JWT that is remembered. Nothing in here can change while the keys stay the same.
+/// A cached verification result, which remains valid until the keyring changes.
 pub(super) struct KnownJwt {
     jwt: Arc<str>,
-    /// Of the keys under which it was verified.
+    /// The epoch of the keyring that verified the JWT.
     epoch: u64,
     issuer: Box<str>,
     claims: Arc<Claims>,
@@ -206,7 +192,6 @@ impl Kept for KnownJwt {
     }
 }
 
-/// A JWT whose signature has not been checked yet.
 pub struct Unproven<'a> {
     jwt: &'a str,
     jws: Jws<'a>,
@@ -215,17 +200,14 @@ pub struct Unproven<'a> {
 }
 
 impl Unproven<'_> {
-    /// The log index that it claims for the start of the session.
+    /// Returns the unverified `rev` claim: the log index at which the session was created.
     #[must_use]
     pub fn rev(&self) -> LogIndex {
         self.claims.rev
     }
 
-    /// Proves the JWT. If it equals `known`, a JWT that this node made itself, nothing more is
-    /// needed. Otherwise its signature is checked.
-    ///
-    /// # Errors
-    /// [`JwtError::Jws`], if the JWT differs from `known` and its signature is wrong.
+    /// Verifies the signature. The check is skipped if the JWT is identical to `minted`, which this
+    /// node signed itself.
     pub fn prove(self, known: Option<&Minted>) -> Result<VerifiedJwt, VerifyError> {
         let recognised = known.is_some_and(|known| {
             verify_slices_are_equal(known.jwt.as_bytes(), self.jwt.as_bytes()).is_ok()
@@ -243,8 +225,8 @@ impl fmt::Debug for Unproven<'_> {
     }
 }
 
-/// The session that a JWT claims to be about. This proves nothing. It helps to explain a refusal to
-/// a caller that may see all sessions.
+/// Extracts the session ID from a JWT without verifying it. Use this only to explain a rejection to
+/// a caller that is allowed to see all sessions.
 #[must_use]
 pub fn claimed_session(jwt: &str) -> Option<SessionId> {
     let jws = Jws::parse(jwt).ok()?;
@@ -410,8 +392,8 @@ mod tests {
             minted.jwt.rsplit_once('.').unwrap().0,
             "A".repeat(86)
         );
-        // A `Minted` with this text, as if the node had made the JWT. Only such a match replaces
-        // the check of a signature.
+        // Pretend that this node minted the unsigned JWT. Only an exact match skips the signature
+        // check.
         let slot = Minted {
             jwt: unsigned.as_str().into(),
             ..minted.clone()
@@ -462,7 +444,7 @@ mod tests {
         let verified = old.verify(&jwt, expect()).unwrap();
         let typ = JwtTyp::AccessToken(());
         let new = old.open_successor(&keyring(), &ring(), typ).unwrap();
-        // A request that still has the old keys may do this after the change.
+        // An in-flight request that still holds the old keyring may cache a JWT after the change.
         old.remember(jwt.clone(), expect().issuer, &verified);
         assert!(std::ptr::eq(old.seen_or_new(), new.seen_or_new()));
         assert_eq!(new.verify_again(&jwt, expect(), |_| true), None);
@@ -581,8 +563,8 @@ mod tests {
             let mut bytes = minted.jwt.as_bytes().to_vec();
             let bit = flip.index(8 * bytes.len());
             bytes[bit / 8] ^= 1 << (bit % 8);
-            // With the highest bit of a byte flipped, the token is not valid UTF-8. Such a token is
-            // refused earlier.
+            // Flipping a byte's high bit produces invalid UTF-8, which is rejected before
+            // verification.
             if let Ok(jwt) = String::from_utf8(bytes) {
                 let anyone = Expect { audience: None, ..expect() };
                 prop_assert!(keys.verify(&jwt, anyone).is_err());
@@ -625,8 +607,7 @@ mod tests {
         }
     }
 
-    /// A JWT is valid while `now < exp + leeway`, to the millisecond (RFC 7519 section 4.1.4:
-    /// refused on or after).
+    /// A JWT is valid while `now < exp + leeway`, to the millisecond (RFC 7519 section 4.1.4).
     #[test]
     fn jwt_expires_exactly_at_exp_plus_leeway() {
         let keys = keys();

@@ -5,32 +5,29 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_model::domain::{LogIndex, decode_exact};
 use curfew_service::error::Problem;
 
-/// The list that a cursor belongs to. A cursor of another list is refused.
+/// The list that a cursor belongs to. Other lists reject the cursor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum List {
-    /// The sessions of a user, after a start index.
+    /// A user's sessions, by creation index.
     Sessions = 1,
-    /// Revocations, after a log index.
+    /// Revocations, by log index.
     Revocations = 2,
-    /// API keys, after the index of their creation.
+    /// API keys, by creation index.
     ApiKeys = 3,
-    /// The audit log, after an index of its chain.
+    /// Audit records, by their index in the hash chain.
     Audit = 4,
-    /// The sessions of a user or an address, below a start index.
+    /// The sessions of a user or an IP address, newest first.
     NewestSessions = 5,
 }
 
-/// Writes the cursor of the page after `index`.
+/// Encodes the cursor for the page after `index`.
 pub(crate) fn write(list: List, index: LogIndex) -> String {
     let mut bytes = [list as u8; 9];
     bytes[1..].copy_from_slice(&index.to_be_bytes());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Reads a cursor of this list.
-///
-/// # Errors
-/// A field error that names `cursor`.
+/// Decodes a cursor, rejecting it if it is malformed or of a different kind.
 pub(crate) fn read(list: List, text: &str) -> Result<LogIndex, Problem> {
     let wrong =
         || Problem::field("cursor must be the next_cursor value from an earlier page of this list");

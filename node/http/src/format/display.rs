@@ -3,7 +3,7 @@
 use serde::Serializer;
 use std::fmt::Display;
 
-/// Serializes a value as its `Display` text.
+/// Serializes a value using its `Display` implementation.
 pub(crate) fn display<T: Display, S: Serializer>(
     value: &T,
     serializer: S,
@@ -11,7 +11,7 @@ pub(crate) fn display<T: Display, S: Serializer>(
     serializer.collect_str(value)
 }
 
-/// Serializes a value as its `Display` text, or as `null` if it is missing.
+/// Like [`display`], but serializes `None` as `null`.
 pub(crate) fn display_if_there<T: Display, S: Serializer>(
     value: &Option<T>,
     serializer: S,

@@ -4,15 +4,14 @@ use actix_web::http::header::{HeaderMap, HeaderName, IF_MATCH, IF_NONE_MATCH};
 use curfew_service::error::Problem;
 use curfew_service::sessions::versions::Expected;
 
-/// The tag of a version.
 pub(crate) fn of_version(version: u64) -> String {
     format!("\"{version}\"")
 }
 
-/// Reads `If-Match`. Weak tags, and tags that this release never sends, match no version.
+/// Parses `If-Match`. Weak tags and tags that are not version numbers never match.
 ///
 /// # Errors
-/// A field error when the header is not a list of tags.
+/// Fails if the header is not a list of tags.
 pub(crate) fn if_match(headers: &HeaderMap) -> Result<Expected, Problem> {
     let malformed =
         || Problem::field("If-Match must contain versions in quotes, for example \"3\"");
@@ -30,10 +29,11 @@ pub(crate) fn if_match(headers: &HeaderMap) -> Result<Expected, Problem> {
     Ok(Expected(versions))
 }
 
-/// Like [`if_match`]. `If-None-Match: *` allows only version 0: there is nothing yet.
+/// Like [`if_match`], but also accepts `If-None-Match: *`, which matches only a resource that
+/// doesn't exist yet (version 0).
 ///
 /// # Errors
-/// As [`if_match`], and for any other `If-None-Match`.
+/// Also fails for any other `If-None-Match` value.
 pub(crate) fn if_match_or_new(headers: &HeaderMap) -> Result<Expected, Problem> {
     let Some(tags) = headers.get(IF_NONE_MATCH) else {
         return if_match(headers);
@@ -47,7 +47,7 @@ pub(crate) fn if_match_or_new(headers: &HeaderMap) -> Result<Expected, Problem> 
     }
 }
 
-/// Whether `If-None-Match` names the tag; weak tags count too.
+/// Returns whether `If-None-Match` matches `etag`, using weak comparison.
 pub(crate) fn is_known(headers: &HeaderMap, etag: &str) -> bool {
     let names = |text: &str| {
         text.trim() == "*"
@@ -68,14 +68,14 @@ struct Tag<'a> {
 }
 
 impl Tag<'_> {
-    /// The version in the tag, if it is written exactly as this product writes it.
+    /// Returns the version if this is a strong tag in canonical form.
     fn version(&self) -> Option<u64> {
         let version = self.text.parse().ok().filter(|_| !self.is_weak)?;
         (u64::to_string(&version) == self.text).then_some(version)
     }
 }
 
-/// Reads a list of tags; `None` when it is malformed. A tag may contain a comma.
+/// Parses a list of tags, which may contain commas. Returns `None` if it is malformed.
 fn tags(text: &str) -> Option<Vec<Tag<'_>>> {
     const BLANK: [char; 2] = [' ', '\t'];
     let (mut tags, mut rest) = (Vec::new(), text);

@@ -3,18 +3,17 @@
 use super::query::decode;
 use curfew_service::error::{Kind, Problem};
 
-/// The content type of a form.
 pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
 
-/// The fields of a form, each at most once. Unknown and empty fields are ignored.
+/// A parsed form. Unknown and empty fields are ignored.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Form(Vec<(String, String)>);
 
 impl Form {
-    /// Reads the body of a request.
+    /// Parses a request body.
     ///
     /// # Errors
-    /// [`Kind::InvalidRequest`] when the form is malformed, or has a known field twice.
+    /// Returns [`Kind::InvalidRequest`] if the form is malformed or repeats a known field.
     pub(crate) fn parse(body: &[u8]) -> Result<Self, Problem> {
         let malformed = || {
             Problem::new(
@@ -44,7 +43,6 @@ impl Form {
         Ok(Self(members))
     }
 
-    /// The value of a field, if there is one.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         debug_assert!(KNOWN.contains(&name), "{name} would be ignored");
         self.0
@@ -54,7 +52,6 @@ impl Form {
     }
 }
 
-/// The fields that are read.
 const KNOWN: &[&str] = &["token", "client_id", "client_secret", "logout_token"];
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use actix_web::http::header::{HeaderMap, HeaderName};
 use curfew_service::error::{Kind, Problem};
 
-/// The value of a header; `None` if it is absent.
+/// Returns the value of a header, if present.
 ///
 /// # Errors
-/// [`Kind::InvalidRequest`] when it is there twice or is not visible ASCII.
+/// Fails if the header is repeated or is not visible ASCII.
 pub(crate) fn one_header<'a>(
     headers: &'a HeaderMap,
     name: &HeaderName,

@@ -5,15 +5,10 @@ use super::query::Query;
 use curfew_model::domain::LogIndex;
 use curfew_service::error::Problem;
 
-/// The default number of entries on a page.
 const PAGE_DEFAULT: u64 = 100;
-/// The most entries that a page may have.
 const PAGE_MAX: u64 = 1000;
 
-/// Reads `limit` and `cursor`: the number of entries, and the index after which the page begins.
-///
-/// # Errors
-/// A field error that names the invalid parameter.
+/// Parses `limit` and `cursor` into the page size and the index after which the page starts.
 pub(crate) fn page(query: &Query, list: List) -> Result<(usize, Option<LogIndex>), Problem> {
     let limit = query.number("limit", 1..=PAGE_MAX)?.unwrap_or(PAGE_DEFAULT);
     let after = query
@@ -23,8 +18,7 @@ pub(crate) fn page(query: &Query, list: List) -> Result<(usize, Option<LogIndex>
     Ok((usize::try_from(limit).unwrap_or(usize::MAX), after))
 }
 
-/// Cuts the found entries down to one page. Returns the cursor of the next page, if there are more
-/// entries.
+/// Truncates `entries` to one page. Returns the next page's cursor if there are more.
 pub(crate) fn cut<T>(
     found: &mut Vec<T>,
     limit: usize,

@@ -4,8 +4,7 @@
 use curfew_service::error::{Kind, Problem};
 use curfew_service::json::{holds_credential, printable};
 
-/// Parameters with these names are refused whatever their value: people send credentials under
-/// them.
+/// Parameter names that are always rejected, because they usually carry credentials.
 const CREDENTIAL_NAMES: &[&str] = &[
     "access_token",
     "api_key",
@@ -20,16 +19,16 @@ const CREDENTIAL_NAMES: &[&str] = &[
     "token",
 ];
 
-/// The parameters of a request, each at most once.
+/// A parsed query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Reads a query string. Only the parameters in `known` are allowed.
+    /// Parses a query string that may contain only the `allowed` parameters.
     ///
     /// # Errors
-    /// [`Kind::InvalidRequest`] for malformed encoding, then [`Kind::CredentialInQuery`], then an
-    /// error that names the unknown or repeated parameter.
+    /// Fails on malformed encoding, credentials, and unknown or repeated parameters, checked in
+    /// that order.
     pub fn parse(text: &str, known: &[&str]) -> Result<Self, Problem> {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for part in text.split('&').filter(|part| !part.is_empty()) {
@@ -65,7 +64,6 @@ impl Query {
         Ok(Self(pairs))
     }
 
-    /// The value of a parameter; `None` if it is absent.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.0
             .iter()
@@ -73,10 +71,7 @@ impl Query {
             .map(|(_, value)| value.as_str())
     }
 
-    /// The value of a parameter that must be a whole number in this range; `None` if it is absent.
-    ///
-    /// # Errors
-    /// A field error that names the parameter and the range.
+    /// Parses an optional integer parameter, which must be within `range`.
     pub(crate) fn number(
         &self,
         name: &str,
@@ -111,8 +106,7 @@ fn is_credential(name: &str, value: &str) -> bool {
     named || holds_credential(name) || holds_credential(value)
 }
 
-/// Decodes percent-encoding strictly; in forms, a plus is a space. `None` when malformed or not
-/// UTF-8.
+/// Decodes percent-encoding strictly. Returns `None` if the input is malformed or not UTF-8.
 pub(crate) fn decode(text: &str, form: bool) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();

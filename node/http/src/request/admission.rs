@@ -32,15 +32,15 @@ use curfew_service::scope::ApiScope;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The API key of the proxy.
+/// The header that carries a proxy's API key.
 static PROXY_KEY: HeaderName = HeaderName::from_static("curfew-api-key");
 
 impl Call {
-    /// Checks the method, the query string, the headers and the API key of a request.
+    /// Validates a request's method, query string, headers, and API key.
     ///
     /// # Errors
-    /// When the route does not take the method, the query string or a header is malformed, or the
-    /// caller lacks the scope.
+    /// Fails if the method is not allowed, the query string or a header is malformed, or the caller
+    /// lacks the required scope.
     pub(crate) async fn admit(
         shared: Arc<ApiContext>,
         path: &PathRoutes,
@@ -51,7 +51,8 @@ impl Call {
     ) -> Result<Self, Problem> {
         let route = path.find(request.method())?;
         let is_of_proxy = matches!(route.access, RouteAccess::Proxy(_));
-        // A proxy passes on the query string of the user's request. It is not meant for this route.
+        // Ignore the query string on proxy routes, because it belongs to the user's original
+        // request.
         let query = if is_of_proxy {
             Query::default()
         } else {
@@ -62,8 +63,8 @@ impl Call {
         } else {
             None
         };
-        // Read the freshness before the state, never after it. Read later, it would prove nothing
-        // about that state.
+        // Check freshness before reading the state. A later check wouldn't prove that the state was
+        // fresh when it was read.
         let stale_write = route.effect.changes() && !shared.cluster.freshness().fresh;
         let arrival = Arrival::new(match route.effect.changes() {
             true => earliest_arrival(&shared.clock),
@@ -89,7 +90,7 @@ impl Call {
             name: None,
         };
         call.caller = call.identify(route.access).await?;
-        // The service notes the few starts that belong in the audit log.
+        // The service decides whether a new session is an impersonation that must be audited.
         if let Some(kind) = route.audited().filter(|kind| *kind != Audited::Start) {
             call.audit.begin(kind, &call.caller);
         }
@@ -110,7 +111,7 @@ impl Call {
         Ok(call)
     }
 
-    /// Finds the caller, and checks the scope.
+    /// Authenticates the caller and checks its scope.
     async fn identify(&mut self, access: RouteAccess) -> Result<Caller, Problem> {
         let shared = self.shared.clone();
         let (scope, caller) = match access {
@@ -150,8 +151,8 @@ impl Call {
         }
     }
 
-    /// The token in the cookie of a console. Browsers add the cookie by themselves, so another site may
-    /// have sent the request.
+    /// Returns the console cookie's token after checking the origin. Browsers attach cookies
+    /// automatically, so the request could come from another site.
     fn checked_console(&self) -> Result<Option<&SessionToken>, Problem> {
         if self.console.is_some() {
             console_cookie::must_be_from_console(
@@ -162,10 +163,10 @@ impl Call {
         Ok(self.console.as_ref())
     }
 
-    /// Finds the caller on an open route that shows more to callers with this scope.
+    /// Authenticates the caller on a public route that reveals more to callers with `scope`.
     ///
     /// # Errors
-    /// When the request has no API key, or the key lacks the scope.
+    /// Fails if the API key is missing or lacks the scope.
     pub(crate) fn identify_for(&self, scope: ApiScope) -> Result<Caller, Problem> {
         let caller = match self.checked_console()? {
             Some(token) => self.shared.console_caller(token)?,
@@ -177,7 +178,7 @@ impl Call {
     }
 }
 
-/// The session token of a request to a route that a user's own session calls.
+/// Returns the hash of the session token in the `Authorization` header.
 fn user_token(headers: &HeaderMap) -> Result<TokenHash, Problem> {
     let bearer = one_header(headers, &AUTHORIZATION)?
         .and_then(|text| text.split_once(' '))
@@ -216,11 +217,10 @@ fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
     Ok(())
 }
 
-/// The API key of a request, as it was sent.
+/// Returns the API key in the `Authorization` header.
 ///
 /// # Errors
-/// [`Kind::ApiKeyMissing`] without one, [`Kind::InvalidRequest`] when the header is malformed or
-/// there twice.
+/// Fails if the header is missing, malformed, or repeated.
 fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
     let mut sent = headers.get_all(AUTHORIZATION);
     let Some(header) = sent.next() else {
@@ -266,10 +266,10 @@ fn bearer(headers: &HeaderMap) -> Result<&str, Problem> {
     }
 }
 
-/// The API key of a proxy.
+/// Returns the hash of a proxy's API key.
 ///
 /// # Errors
-/// [`Kind::ApiKeyMissing`] without one, [`Kind::ApiKeyInvalid`] for several.
+/// Fails if the header is missing or repeated.
 fn proxy_key(headers: &HeaderMap) -> Result<SecretHash, Problem> {
     let sent = one_header(headers, &PROXY_KEY)
         .map_err(|problem| Problem::new(Kind::ApiKeyInvalid, problem.detail()))?;

@@ -11,11 +11,11 @@ use curfew_state::State;
 use std::net::IpAddr;
 use std::rc::Rc;
 
-/// The status of a call whose client closed the connection before the response, as proxies log it.
+/// The status that proxies conventionally log if the client disconnects before the response.
 const CLIENT_GONE: u16 = 499;
 
-/// Reports a request when it is dropped. A client that closes the connection early ends the handling
-/// of its request, but not a change that the request has already begun.
+/// Audits a request on drop. A client that disconnects early cancels the handler, but not a write
+/// that is already in progress.
 pub(crate) struct AuditGuard<'a> {
     shared: &'a ApiContext,
     route: Option<&'static Route>,
@@ -75,8 +75,8 @@ impl Drop for AuditGuard<'_> {
     }
 }
 
-/// The pattern with the values of its parameters. A value that is not an id of the expected kind
-/// may be a credential that the caller has pasted there, so the parameter stays in braces.
+/// Substitutes the path's parameters into `pattern`. Values that aren't valid IDs are left as
+/// placeholders, because they could be credentials pasted by mistake.
 fn path_with_ids(pattern: &str, path: &str, state: &State) -> String {
     let parts = pattern
         .split('/')

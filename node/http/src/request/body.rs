@@ -20,9 +20,8 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-/// The longest body with many sessions.
+/// Maximum body size for a batch of sessions.
 const MANY_SESSIONS_MAX_BYTES: usize = 4 << 20;
-/// How long a body may take to arrive.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The API key is checked again if the body arrives more than this many milliseconds after the
@@ -30,20 +29,17 @@ const BODY_WAIT_MAX: Duration = Duration::from_secs(10);
 const IDENTITY_GOOD_MS: u64 = 100;
 
 impl Call {
-    /// The body, which must be a JSON object.
+    /// Reads the body as a JSON object.
     ///
     /// # Errors
-    /// When the content type is wrong, the body is too large or arrives too late, or it is not one
-    /// valid JSON object.
+    /// Fails if the content type is wrong, or if the body is too large, times out, or is not a JSON
+    /// object.
     pub(crate) async fn body(&mut self) -> Result<JsonObject, Problem> {
         self.body_of_type(&["application/json"]).await
     }
 
-    /// Like [`Self::body`], for a body in which the field `member` contains session data. The rest
-    /// of the body is subject to the regular size limit.
-    ///
-    /// # Errors
-    /// As [`Self::body`].
+    /// Like [`Self::body`], but the session data in `field` doesn't count toward the regular size
+    /// limit.
     pub(crate) async fn body_with_data(&mut self, member: &str) -> Result<JsonObject, Problem> {
         let body = self.body().await;
         let of_data = body.as_ref().map_or(0, |body| body.text_bytes(member));
@@ -54,40 +50,27 @@ impl Call {
         body
     }
 
-    /// The JSON body, read into a request type.
-    ///
-    /// # Errors
-    /// As [`Self::body`] and [`JsonObject::read`].
+    /// Reads and deserializes the JSON body.
     pub(crate) async fn request<T: DeserializeOwned>(&mut self) -> Result<T, Problem> {
         check_type(self.headers(), &["application/json"])?;
         json::read(&self.bytes().await?)
     }
 
-    /// The body, which must be a JSON object with one of these content types.
-    ///
-    /// # Errors
-    /// As [`Self::body`].
+    /// Like [`Self::body`], but accepts any of `content_types`.
     pub(crate) async fn body_of_type(&mut self, types: &[&str]) -> Result<JsonObject, Problem> {
         check_type(self.headers(), types)?;
         json::parse_object(&self.bytes().await?)
     }
 
-    /// The body, which must be a form.
-    ///
-    /// # Errors
-    /// When the content type is wrong, the body is too large or arrives too late, or it is not a
-    /// valid form.
+    /// Reads the body as a URL-encoded form.
     pub(crate) async fn form(&mut self) -> Result<Form, Problem> {
         check_type(self.headers(), &[FORM])?;
         Form::parse(&self.bytes().await?)
     }
 
-    /// The body, or an empty object if the request has no body.
-    ///
-    /// # Errors
-    /// As [`Self::body`].
+    /// Like [`Self::body`], but treats a missing body as an empty object.
     pub(crate) async fn optional_body(&mut self) -> Result<JsonObject, Problem> {
-        // Some clients send no body as chunks, which shows only at their end.
+        // A chunked body may be empty; read it to find out.
         if has_body(self.headers()) && !self.bytes().await?.is_empty() {
             self.body().await
         } else {
@@ -95,10 +78,7 @@ impl Call {
         }
     }
 
-    /// Checks that the request has no body, or an empty object.
-    ///
-    /// # Errors
-    /// As [`Self::body`].
+    /// Checks that the body is missing or an empty object.
     pub(crate) async fn no_members(&mut self) -> Result<(), Problem> {
         self.optional_body()
             .await?
@@ -106,17 +86,18 @@ impl Call {
             .map(|Nothing {}| ())
     }
 
-    /// The body as it was sent.
+    /// Reads the raw body.
     ///
     /// # Errors
-    /// When the body is too large, arrives too late, or ends too early.
+    /// Fails if the body is too large, times out, or is truncated.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, Problem> {
         if let Some(payload) = self.payload.take() {
             let began = self.shared.clock.boot();
             let collected = collected(self.headers(), payload, self.body_max_bytes()).await;
             self.body = collected.map_err(|problem| self.naming_the_setting(problem))?;
             let now = self.shared.clock.boot();
-            // A write with a slow body has arrived with its end. One that has waited for this node stays old.
+            // Don't count a slow upload toward the write's age, unless the write was already late
+            // before the body was read.
             if now.ms_since(began) > IDENTITY_GOOD_MS && !self.arrival.is_late(began) {
                 self.arrival
                     .not_before(earliest_arrival(&self.shared.clock));
@@ -149,13 +130,13 @@ impl Call {
             BodyLimit::Setting => of_setting,
             BodyLimit::Data => of_data(),
             BodyLimit::ManySessions => MANY_SESSIONS_MAX_BYTES,
-            // In Base64, four characters stand for three bytes.
+            // Base64 encodes three bytes as four characters.
             BodyLimit::SettingAndData => of_setting.saturating_add(of_data().div_ceil(3) * 4),
         }
     }
 }
 
-/// Whether a request announces a body.
+/// Returns whether the headers declare a body.
 pub(crate) fn has_body(headers: &HeaderMap) -> bool {
     headers.contains_key(TRANSFER_ENCODING)
         || headers
@@ -163,11 +144,8 @@ pub(crate) fn has_body(headers: &HeaderMap) -> bool {
             .is_some_and(|length| length.as_bytes() != b"0")
 }
 
-/// Checks the content type of a body.
-///
-/// # Errors
-/// [`Kind::UnsupportedMediaType`] for any type but these, for a parameter, and for a compressed
-/// body.
+/// Checks that the body is uncompressed and has one of `content_types`. The only parameter allowed
+/// is `charset=utf-8`.
 pub(crate) fn check_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Problem> {
     let refuse = |what: &str| {
         Err(Problem::new(
@@ -195,10 +173,6 @@ pub(crate) fn check_type(headers: &HeaderMap, types: &[&str]) -> Result<(), Prob
     must_be_plain(headers)
 }
 
-/// Checks that a body is not compressed.
-///
-/// # Errors
-/// [`Kind::UnsupportedMediaType`].
 pub(crate) fn must_be_plain(headers: &HeaderMap) -> Result<(), Problem> {
     let is_plain = headers
         .get(CONTENT_ENCODING)
@@ -212,11 +186,11 @@ pub(crate) fn must_be_plain(headers: &HeaderMap) -> Result<(), Problem> {
     ))
 }
 
-/// A body that must be one JSON object, of at most `max` bytes.
+/// Reads a JSON object of at most `max` bytes.
 ///
 /// # Errors
-/// When the content type is wrong, the body is too large or arrives too late, or it is not one
-/// valid JSON object.
+/// Fails if the content type is wrong, or if the body is too large, times out, or is not a JSON
+/// object.
 pub async fn object_of(
     headers: &HeaderMap,
     payload: Payload,
@@ -226,10 +200,10 @@ pub async fn object_of(
     json::parse_object(&collected(headers, payload, max).await?)
 }
 
-/// The whole body of a request, of at most `max` bytes.
+/// Reads an entire body of at most `max` bytes.
 ///
 /// # Errors
-/// When the body is too large, arrives too late, or ends too early.
+/// Fails if the body is too large, times out, or is truncated.
 pub(crate) async fn collected(
     headers: &HeaderMap,
     mut payload: Payload,
@@ -241,12 +215,12 @@ pub(crate) async fn collected(
     if announced.is_some_and(|length| length > max) {
         return Err(too_large(max));
     }
-    // With `Upgrade: websocket`, the HTTP library takes all that follows the head for the body.
+    // With `Upgrade: websocket`, actix treats everything after the headers as the body.
     let end = announced.filter(|_| headers.contains_key(UPGRADE));
     let mut collecting = pin!(collect(&mut payload, max, end));
-    // Nearly every body arrives with the head. The server polls the request, takes its body from
-    // the same buffer, and polls again at once. So the first poll needs no wake-up by the body, and
-    // only bodies that are still incomplete at the second poll need a timer.
+    // Most bodies arrive with the headers. The server polls the request, decodes the body from the
+    // same buffer, and immediately polls again. The first poll therefore needs no waker, and a
+    // timer is needed only if the second poll is still pending.
     let mut is_first = true;
     let soon = poll_fn(|cx| {
         if std::mem::take(&mut is_first) {
@@ -280,7 +254,7 @@ pub(crate) async fn collected(
         .map_err(slow)?
 }
 
-/// Reads the body until its end, or until it has `end` bytes.
+/// Reads until the body ends or `exact_len` bytes have arrived.
 async fn collect(payload: &mut Payload, max: usize, end: Option<usize>) -> Result<Bytes, Problem> {
     let (mut first, mut all) = (Bytes::new(), BytesMut::new());
     while end != Some(first.len() + all.len())

@@ -22,47 +22,44 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::request::call";
 
-/// The result of a handler.
 pub(crate) type HandlerResult = Result<HttpResponse, Problem>;
 
-/// The function that answers a route.
 pub(crate) type RouteHandler = fn(Call) -> LocalBoxFuture<'static, HandlerResult>;
 
-/// What a request to a route does.
+/// How a route interacts with the cluster's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
     /// Reads replicated state. Waits for the position in `Curfew-Position` first.
     Read,
     /// May change replicated state.
     Write,
-    /// Like [`Self::Write`], but the node catches up with a majority first. For writes that grant
-    /// something, or that are computed from the current state.
+    /// Like [`Self::Write`], but the node catches up with a quorum first. Used for writes that
+    /// grant access or depend on the current state.
     CertainWrite,
-    /// Changes the cluster outside its replicated state. `apply` cannot recognize a retry of that,
-    /// so the node looks for a recorded write first.
+    /// Changes the cluster outside its replicated state. `apply` can't detect retries of these
+    /// changes, so the node checks for a recorded write first.
     ClusterChange,
-    /// Uses this node as it is, without waiting for `Curfew-Position`.
+    /// Runs without waiting for `Curfew-Position` or for the node to catch up.
     Watch,
 }
 
 impl Effect {
-    /// Whether a request may change something.
     #[must_use]
     pub fn changes(self) -> bool {
         matches!(self, Self::Write | Self::CertainWrite | Self::ClusterChange)
     }
 }
 
-/// How many bytes the body of a request may have.
+/// The size limit for a request body.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum BodyLimit {
-    /// As the setting `api.body_max_bytes` says.
+    /// The `api.body_max_bytes` setting.
     Setting,
     /// The body is session data, limited by the policy's `session_data_max_bytes`.
     Data,
-    /// Four megabytes: the body has many sessions with their data.
+    /// 4 MiB, for a batch of sessions and their data.
     ManySessions,
-    /// The sum of both limits, because one field of the body is Base64-encoded session data.
+    /// The standard limit plus space for Base64-encoded session data.
     SettingAndData,
 }
 
@@ -75,11 +72,10 @@ pub(crate) struct Call {
     pub(crate) started: BootTime,
     /// Whether the listener accepts connections only from this machine.
     pub(crate) is_local: bool,
-    /// Whether the request came on the `admin` listener.
     pub(crate) is_on_admin: bool,
     pub(super) arrival: Arrival,
     pub(super) audit: Rc<AuditNote>,
-    /// The session token of the console that has sent the request; `None` for any other client.
+    /// The session token from the console cookie, if any.
     pub(super) console: Option<SessionToken>,
     /// The path pattern of the route.
     pub(super) pattern: &'static str,
@@ -96,7 +92,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// The request as a call of the session service.
+    /// Returns the context for calling the session service.
     pub(crate) fn service(&self) -> ServiceCall<'_> {
         ServiceCall {
             service: &self.shared.service,
@@ -107,18 +103,16 @@ impl Call {
         }
     }
 
-    /// Whether the node must catch up with a majority before it decides this request.
+    /// Returns whether the node must catch up with a quorum before executing this request.
     pub(crate) fn must_be_certain(&self) -> bool {
         self.effect == Effect::CertainWrite
     }
 
-    /// Whether this is a `HEAD` request.
     pub(crate) fn is_head(&self) -> bool {
         self.request.method() == Method::HEAD
     }
 
-    /// Prepares the response to a client that speaks HTTP/1.0. It has no chunks, so the end of the
-    /// connection marks the end of a stream.
+    /// HTTP/1.0 has no chunked encoding, so a stream must end by closing the connection.
     pub(crate) fn end_by_closing(&self, response: &mut HttpResponse) {
         if self.request.version() < Version::HTTP_11 {
             response.head_mut().no_chunking(true);
@@ -128,23 +122,22 @@ impl Call {
         }
     }
 
-    /// The headers as they were sent.
     pub(crate) fn headers(&self) -> &HeaderMap {
         self.request.headers()
     }
 
-    /// The value of a header; `None` if it is absent.
+    /// Returns the value of a header, if present.
     ///
     /// # Errors
-    /// `Kind::InvalidRequest` when it is there twice or is not visible ASCII.
+    /// Fails if the header is repeated or is not visible ASCII.
     pub(crate) fn header(&self, name: &HeaderName) -> Result<Option<&str>, Problem> {
         one_header(self.headers(), name)
     }
 
-    /// The decoded path parameter with this name in the route's pattern.
+    /// Returns the decoded path parameter `name`.
     ///
     /// # Errors
-    /// A field error when it is not percent-encoded UTF-8.
+    /// Fails if the value is not percent-encoded UTF-8.
     pub(crate) fn part(&self, name: &str) -> Result<String, Problem> {
         // Use the raw path: the router decodes its parameters lossily.
         let mut parts = self
@@ -158,66 +151,62 @@ impl Call {
             })
     }
 
-    /// Whether the route's pattern has a parameter with this name.
     pub(crate) fn has_part(&self, name: &str) -> bool {
         self.pattern
             .split('/')
             .any(|pattern| named_part(pattern, name, "").is_some())
     }
 
-    /// The session token of the console that has sent the request; `None` for any other client.
     pub(crate) fn console(&self) -> Option<&SessionToken> {
         self.console.as_ref()
     }
 
-    /// Notes for the audit log what the request selects, besides its path, and the reason that the
-    /// caller gave. Has an effect only on audited routes.
+    /// Records the request's target and the caller's reason. Has no effect unless the route is
+    /// audited.
     pub(crate) fn selects(&self, target: Option<String>, reason: Option<&String>) {
         self.audit.selects(target, reason.map(String::as_str));
     }
 
-    /// What the audit log gets of the request of a provider.
+    /// Takes the audit record that was prepared for an identity provider's request.
     pub(crate) fn audit_record(&self) -> AuditRecord {
         self.request.extensions_mut().remove().unwrap_or_default()
     }
 
-    /// Notes for the audit log that this request changes nothing.
+    /// Marks the request as read-only for auditing.
     pub(crate) fn only_reads(&self) {
         if self.console.is_some() {
-            // An open console reads every few seconds. Its sign-in shows who looks.
+            // The console polls every few seconds, and its sign-in is already audited.
             self.audit.forget();
         }
     }
 
-    /// Whether the route changes the cluster outside its replicated state.
+    /// Returns whether the route changes the cluster outside its replicated state.
     pub(crate) fn changes_cluster(&self) -> bool {
         self.effect == Effect::ClusterChange
     }
 
-    /// Runs the handler of the route.
     pub(crate) fn handle(self) -> LocalBoxFuture<'static, HandlerResult> {
         (self.handler)(self)
     }
 }
 
-/// The id of the session, user or key that a request was about. The log shows only a keyed hash of
-/// it.
+/// The ID of the session, user, or key that a request concerns. Only a keyed hash of it is logged.
 pub(crate) struct About(pub(crate) Box<[u8]>);
 
-/// Adds a keyed hash of this id to the log line of the request.
+/// Adds a keyed hash of `id` to the request's log line.
 pub(crate) fn about(response: &mut HttpResponse, id: &[u8]) {
     response.extensions_mut().insert(About(id.into()));
 }
 
-/// Like [`about`], for a read, whose log line is written only at `debug`.
+/// Like [`set_log_subject`], but for reads, which are logged only at `debug`.
 pub(crate) fn read_about(response: &mut HttpResponse, id: &[u8]) {
     if tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
         about(response, id);
     }
 }
 
-/// The text in place of `{name}`, if this part of the pattern has that name. The pattern may
-/// continue with a suffix, as in `{kid}.pem`.
+/// Extracts the value of `{name}` from one path segment. The pattern may have a suffix, as in
+/// `{kid}.pem`.
 fn named_part<'a>(pattern: &str, name: &str, raw: &'a str) -> Option<&'a str> {
     let (named, ending) = pattern.strip_prefix('{')?.split_once('}')?;
     if named == name {

@@ -6,11 +6,10 @@ use curfew_service::outbound::network::IpNetwork;
 use std::iter;
 use std::net::{IpAddr, SocketAddr};
 
-/// The client of a request that came from `peer`.
+/// Returns the client's IP address for a request received from `peer`.
 ///
-/// Each proxy appends the address that it has seen to a header. Only what a trusted proxy has
-/// appended counts: everything before it may come from the client. So the list is read from its
-/// end, up to the first address that is not trusted.
+/// Each proxy appends its peer's address to a header. The client can forge anything that a trusted
+/// proxy didn't append, so the list is read backward up to the first untrusted address.
 pub(crate) fn client_address(
     peer: SocketAddr,
     headers: &HeaderMap,
@@ -28,7 +27,7 @@ pub(crate) fn client_address(
         (FORWARDED, of_element)
     };
     for element in last_first(headers, &name) {
-        // After an element that cannot be read, the last known proxy is the best answer.
+        // If an element is malformed, fall back to the last known proxy.
         let Some(address) = read(element) else { break };
         client = address;
         if !is_trusted(client) {
@@ -38,10 +37,10 @@ pub(crate) fn client_address(
     client
 }
 
-/// The elements of a header that is a list, the last one first.
+/// Iterates over a comma-separated header in reverse.
 fn last_first<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
     let values: Vec<_> = headers.get_all(name).collect();
-    // A value that is not ASCII becomes an element that cannot be read.
+    // Treat a non-ASCII value as a malformed element.
     let elements = values
         .into_iter()
         .rev()
@@ -67,7 +66,7 @@ fn split_from_end(text: &str, separator: char) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The address in an element of `Forwarded` (RFC 7239): `for=192.0.2.60;proto=http`.
+/// Parses the address in a `Forwarded` element (RFC 7239), such as `for=192.0.2.60;proto=http`.
 fn of_element(element: &str) -> Option<IpAddr> {
     let pairs = split_from_end(element, ';').filter_map(|pair| pair.split_once('='));
     let mut nodes = pairs
@@ -76,7 +75,7 @@ fn of_element(element: &str) -> Option<IpAddr> {
     address(nodes.next()?).filter(|_| nodes.next().is_none())
 }
 
-/// An address with or without a port, quotation marks and brackets.
+/// Parses an IP address with an optional port, quotes, and brackets.
 fn address(text: &str) -> Option<IpAddr> {
     let text = text
         .strip_prefix('"')

@@ -18,8 +18,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Groups of verifiers are added to `waited_for` and `unbounded` only up to this length. The counts
-/// include them all.
+/// Maximum number of verifier groups listed in `waited_for` or `unbounded`. The counts still
+/// include every group.
 const NAMED_MAX: usize = 64;
 
 /// How far a revocation must propagate before the node responds.
@@ -37,10 +37,7 @@ pub enum ConfirmLevel {
 }
 
 impl ConfirmLevel {
-    /// Reads the parameter. The default is `quorum`.
-    ///
-    /// # Errors
-    /// A field error for any other text.
+    /// Parses the `confirm` parameter, which defaults to `quorum`.
     pub(crate) fn parse(text: Option<&str>) -> Result<Self, Problem> {
         match text {
             None | Some("quorum") => Ok(Self::Quorum),
@@ -49,7 +46,6 @@ impl ConfirmLevel {
         }
     }
 
-    /// Whether the response waits for every node and verifier.
     pub(crate) fn confirms(self) -> bool {
         self == Self::Everywhere
     }
@@ -72,10 +68,10 @@ impl ConfirmLevel {
         }
     }
 
-    /// Prepares the wait; `None` for `quorum`.
+    /// Acquires a permit to confirm the revocation. Returns `None` for `quorum`.
     ///
     /// # Errors
-    /// As [`Self::wait`].
+    /// See [`Self::wait`].
     pub(crate) async fn begin(
         self,
         call: &Call,
@@ -88,7 +84,7 @@ impl ConfirmLevel {
         let (place, what) = written.take_to_confirm();
         let place = match place {
             Some(place) => Some(place),
-            // A retry of a revocation has no place yet. The revocation itself is already applied.
+            // A retry has no permit yet, although its revocation is already applied.
             None => call.service().confirm_place(true).await.map_err(|_| {
                 let detail = "the revocation was applied, but this node cannot confirm it now. Retry later with the same Idempotency-Key";
                 Problem::new(Kind::OutcomeUnknown, detail)
@@ -105,7 +101,7 @@ impl ConfirmLevel {
     }
 }
 
-/// A confirmation that has its place and can run.
+/// A confirmation that holds a permit and is ready to run.
 pub(crate) struct Confirming {
     shared: Arc<ApiContext>,
     started: BootTime,
@@ -114,11 +110,10 @@ pub(crate) struct Confirming {
 }
 
 impl Confirming {
-    /// Waits until the revocation is confirmed. The caller can watch in `received` what the nodes
-    /// report.
+    /// Waits until the revocation is confirmed, publishing the nodes' reports to `progress`.
     ///
     /// # Errors
-    /// As [`ConfirmLevel::wait`].
+    /// See [`ConfirmLevel::wait`].
     pub(crate) async fn finish(
         self,
         received: watch::Sender<Reports>,
@@ -144,7 +139,7 @@ impl Confirming {
     }
 }
 
-/// The error when the node stops during a confirmation.
+/// Returns the error for a confirmation interrupted by shutdown.
 pub(crate) fn shutting_down() -> Problem {
     Problem::new(
         Kind::OutcomeUnknown,
@@ -152,7 +147,7 @@ pub(crate) fn shutting_down() -> Problem {
     )
 }
 
-/// The result of a confirmation: in sum, and node by node.
+/// A confirmation's summary and per-node results.
 #[derive(Clone)]
 pub(crate) struct ConfirmResult {
     pub(crate) confirmed: Confirmation,
@@ -160,7 +155,7 @@ pub(crate) struct ConfirmResult {
 }
 
 impl ConfirmResult {
-    /// Cuts each list of groups and of API keys to this length. The counts stay complete.
+    /// Truncates the lists of groups and API keys without changing the totals.
     pub(crate) fn shorten(&mut self, most: usize) {
         let Confirmation {
             waited_for,
@@ -309,8 +304,8 @@ pub struct Unbounded {
 }
 
 impl Confirmation {
-    /// Counts this many verifiers as ones that may still accept: they acknowledge everything up to
-    /// an index, but do not know what it brought.
+    /// Reclassifies `count` verifiers as unbounded. Older verifiers acknowledge events that they
+    /// don't understand, so they may still accept the credentials.
     pub(crate) fn with_older_verifiers(mut self, older: u64) -> Self {
         let older = older.min(self.verifiers.acked);
         self.verifiers.acked -= older;
@@ -373,8 +368,8 @@ impl Confirmation {
                     api_key: None,
                     verifiers: verifiers.as_ref().map(|it| it.waiting),
                 });
-                // This group has no API key, because the node did not answer. `UnboundedVerifiers`
-                // name the API keys.
+                // The node didn't respond, so this group's API key is unknown. The keys are listed
+                // with the untracked verifiers.
                 let accepting = verifiers
                     .as_ref()
                     .map(|it| it.unbounded)
@@ -408,8 +403,7 @@ impl Confirmation {
         all.lease_expired += waiting + expired;
         all.unbounded += unbounded;
         all.total += acked + waiting + expired + unbounded;
-        // A confirmation is early only if every lease count was known in the end, so it mentions no
-        // doubt.
+        // An early confirmation accounted for every lease, so no report remains incomplete.
         let doubt = doubt.filter(|_| !self.early).map(|doubt| match doubt {
             LeaseCountUnknown::Young => "restarted",
             LeaseCountUnknown::Forgotten => "many_gone",
@@ -472,7 +466,7 @@ fn why_not_applied(reply: NodeReply) -> Option<&'static str> {
     }
 }
 
-/// Verifiers of one API key that a node cannot count.
+/// Converts a group of verifiers that a node can't count to an `unbounded` entry.
 fn uncounted(UnvouchedGroup { node_id, key, why }: UnvouchedGroup) -> Unbounded {
     let why = match why {
         WhyUnvouched::Node(reply) => why_not_applied(reply).unwrap_or("unknown"),

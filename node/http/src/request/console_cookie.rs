@@ -8,23 +8,22 @@ use curfew_service::error::{Kind, Problem};
 use curfew_service::json::is_jwt;
 use std::net::IpAddr;
 
-/// With this prefix, a browser accepts the cookie only from this host itself, for all paths, and
-/// over HTTPS or from this machine.
+/// The `__Host-` prefix makes browsers accept the cookie only from this exact host, with `Path=/`,
+/// over HTTPS or from localhost.
 const NAME: &str = "__Host-curfew-console";
 const ATTRIBUTES: &str = "Path=/; Secure; HttpOnly; SameSite=Strict";
 
-/// The value of `Set-Cookie` that signs a browser in.
+/// Returns the `Set-Cookie` value that signs a browser in.
 pub(crate) fn set(token: &SessionToken) -> String {
     format!("{NAME}={}; {ATTRIBUTES}", token.reveal())
 }
 
-/// The value of `Set-Cookie` that deletes the cookie.
+/// Returns the `Set-Cookie` value that deletes the cookie.
 pub(crate) fn unset() -> String {
     format!("{NAME}=; Max-Age=0; {ATTRIBUTES}")
 }
 
-/// The session token in the cookie. Returns `None` if there is no such cookie or if the request has
-/// an API key.
+/// Returns the cookie's session token, unless the request also has an API key.
 pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
     if headers
         .get_all(AUTHORIZATION)
@@ -41,21 +40,17 @@ pub(crate) fn read(headers: &HeaderMap) -> Option<SessionToken> {
         .find_map(|text| SessionToken::parse(text.trim_matches('"')).ok())
 }
 
-/// Whether an `Authorization` value could contain an API key. An authenticating proxy forwards
-/// either the browser's credentials for that proxy or a JWT.
+/// Returns whether an `Authorization` value could contain an API key. An authenticating proxy
+/// forwards either the browser's proxy credentials or a JWT.
 fn may_be_api_key(value: &str) -> bool {
     let (scheme, sent) = value.split_once(' ').unwrap_or((value, ""));
     scheme.eq_ignore_ascii_case("bearer") && !is_jwt(sent.trim_start())
 }
 
-/// Checks that a page of this listener has sent the request.
+/// Checks that the request comes from a page that this listener served.
 ///
-/// If browsers reach the listener with HTTPS, they have compared the certificate with the name of
-/// the host. Without HTTPS, a foreign name could point to this machine (DNS rebinding), so the host
-/// must be this machine by name or address.
-///
-/// # Errors
-/// [`Kind::InvalidRequest`] for another origin, or a foreign host.
+/// With HTTPS, the browser has verified the hostname. Without it, an attacker's domain could
+/// resolve to this machine (DNS rebinding), so the host must be `localhost` or a loopback address.
 pub(crate) fn must_be_from_console(headers: &HeaderMap, has_tls: bool) -> Result<(), Problem> {
     let host = must_be_this_host(headers, has_tls)?;
     let site = one_header(headers, &HeaderName::from_static("sec-fetch-site"))?;
@@ -73,10 +68,7 @@ pub(crate) fn must_be_from_console(headers: &HeaderMap, has_tls: bool) -> Result
     ))
 }
 
-/// The header `Host`, if browsers may use the console under this name.
-///
-/// # Errors
-/// [`Kind::InvalidRequest`] for a foreign name.
+/// Returns the `Host` header, or an error if the console may not be served under that name.
 pub(crate) fn must_be_this_host(headers: &HeaderMap, has_tls: bool) -> Result<&str, Problem> {
     let host = one_header(headers, &HOST)?.unwrap_or_default();
     if has_tls || is_this_machine(host) {
@@ -86,7 +78,6 @@ pub(crate) fn must_be_this_host(headers: &HeaderMap, has_tls: bool) -> Result<&s
     Err(Problem::new(Kind::InvalidRequest, detail))
 }
 
-/// Whether a value of `Host` always means the machine of the browser.
 fn is_this_machine(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,

@@ -26,74 +26,61 @@ const UNKNOWN_KEYS_MAX: usize = 1_024;
 /// The maximum number of concurrent scans of all sessions. Additional searches wait.
 const SCANS_MAX: usize = 2;
 
-/// The settings of the HTTP API.
 #[derive(Clone, Debug)]
 pub struct HttpSettings {
-    /// Threads of the `api` listener.
+    /// The number of threads for the `api` listener.
     pub workers: usize,
-    /// The most bytes that a body may have.
     pub body_max_bytes: usize,
-    /// Whether `/metrics` needs no key.
+    /// Whether `/metrics` is served without an API key.
     pub metrics_public: bool,
-    /// Whether a proxy on this machine passes on requests of other machines to the `api` listener.
+    /// Whether a local proxy forwards remote requests to the `api` listener.
     pub api_is_proxied: bool,
-    /// The same for the `admin` listener.
+    /// Whether a local proxy forwards remote requests to the `admin` listener.
     pub admin_is_proxied: bool,
-    /// The proxies in front of the `api` listener that are trusted to report the address of a
-    /// client.
+    /// Proxies trusted to report client addresses to the `api` listener.
     pub api_trusted_proxies: Vec<IpNetwork>,
-    /// The same for the `admin` listener.
+    /// Proxies trusted to report client addresses to the `admin` listener.
     pub admin_trusted_proxies: Vec<IpNetwork>,
-    /// Whether browsers reach the `admin` listener with HTTPS: it has a certificate, or a TLS proxy
-    /// in front.
+    /// Whether browsers reach the `admin` listener over HTTPS, directly or through a TLS proxy.
     pub admin_has_tls: bool,
-    /// The time settings of this node, against which a new policy is checked.
+    /// This node's timing settings, used to validate policy changes.
     pub timing: NodeTiming,
-    /// The names of the fields in which applications keep the id of the user.
+    /// The fields in which applications store the user ID.
     pub user_fields: Arc<[String]>,
 }
 
-/// What the HTTP API needs from a complete node.
+/// The components of a running node that the HTTP API depends on.
 pub struct ApiDeps {
-    /// The replicated state, and the way to change it.
     pub cluster: Cluster,
-    /// The session actors.
     pub actors: Actors,
-    /// The feed of revocations.
+    /// The revocation feed.
     pub hub: Hub,
-    /// The signing keys.
     pub keys: SigningKeySource,
-    /// The boot clock.
     pub clock: Clock,
-    /// The key that hashes ids before they are logged.
+    /// The key for hashing IDs before they are logged.
     pub log_key: LogKey,
-    /// The cluster secrets. They encrypt what a response shows only once, so that the response to a
-    /// retry can show it again.
+    /// The cluster secrets, used to encrypt newly issued credentials so that a retry can return
+    /// them again.
     pub secrets: Arc<SecretRing>,
     /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
     pub own_root: Option<SecretHash>,
-    /// Where the node may call providers and the receivers of webhooks.
+    /// Restricts outbound requests to identity providers and webhook receivers.
     pub outbound: OutboundRules,
-    /// The source of the metrics.
     pub telemetry: Telemetry,
-    /// The settings.
     pub settings: HttpSettings,
 }
 
-/// What all requests share.
+/// State shared by all requests.
 pub(crate) struct ApiContext {
     pub(crate) service: Arc<Service>,
     pub(crate) hub: Hub,
     pub(crate) log_key: LogKey,
     pub(crate) telemetry: Telemetry,
     pub(crate) settings: HttpSettings,
-    /// Responses of `authenticate` that can be sent again.
     pub(crate) kept_responses: KeptResponses,
-    /// Limits the searches that visit all sessions.
+    /// Limits concurrent scans of all sessions.
     pub(crate) scans: Arc<Semaphore>,
-    /// Limits the writes of receipts.
     pub(crate) receipt_quota: ReceiptQuota,
-    /// The certificates of the listeners.
     pub(crate) shown: Arc<ShownCertificates>,
     /// When a client that cannot fail over last used this node's own address, or 0 if none has.
     pub(crate) used_directly_at: AtomicU64,
@@ -140,7 +127,7 @@ impl ApiContext {
     }
 }
 
-/// Runs until the node has stopped.
+/// Evicts expired responses from one cache shard per second until the node stops.
 pub(crate) async fn sweep_responses(node: Weak<ApiContext>) {
     for part in 0.. {
         let Some(node) = node.upgrade() else { return };

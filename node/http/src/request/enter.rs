@@ -31,16 +31,15 @@ use tracing::{Instrument as _, Span};
 
 const LOG_TARGET: &str = "curfew_api::request::enter";
 
-/// The header of the request id, in requests and responses.
+/// The request ID header, used in both requests and responses.
 pub(crate) const REQUEST_ID: &str = "x-request-id";
-/// The parsed header name: a name given as text would be parsed for each lookup.
+/// [`REQUEST_ID`] as a `HeaderName`, to avoid parsing it on every lookup.
 pub(crate) static REQUEST_ID_NAME: HeaderName = HeaderName::from_static(REQUEST_ID);
 static TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
 /// The maximum length of a client-supplied request ID, in characters.
 const REQUEST_ID_MAX: usize = 128;
 
-/// Handles one request, from its headers to its response.
 pub(crate) async fn enter(
     shared: Arc<ApiContext>,
     path: &PathRoutes,
@@ -85,8 +84,7 @@ pub(crate) async fn enter(
             )
         });
         seal(&mut response, &arrival.ids.request_id);
-        // Close the connection of a draining node, so that the client sends its next request to
-        // another node.
+        // Close the connection while draining, so that the client reconnects to another node.
         if shared.draining() || asks_for_upgrade {
             response
                 .head_mut()
@@ -100,9 +98,9 @@ pub(crate) async fn enter(
     work.instrument(arrival.span()).await
 }
 
-/// Whether the client asks for another protocol (`Upgrade`), as Java's HTTP client does with each
-/// first request. The server closes such a connection after the response and must announce that.
-/// Otherwise the client's next request would fail.
+/// Returns whether the client requests a protocol upgrade, as Java's HTTP client does on its first
+/// request. The server closes these connections, so it must send `Connection: close` or the
+/// client's next request would fail.
 pub fn asks_for_upgrade(request: &HttpRequest) -> bool {
     request.head().upgrade()
         || request
@@ -110,7 +108,6 @@ pub fn asks_for_upgrade(request: &HttpRequest) -> bool {
             .contains_key(actix_web::http::header::UPGRADE)
 }
 
-/// Adds the headers that every response has.
 pub fn seal(response: &mut HttpResponse, request_id: &str) {
     let headers = response.headers_mut();
     if let Ok(value) = HeaderValue::from_str(request_id) {
@@ -124,23 +121,22 @@ pub fn seal(response: &mut HttpResponse, request_id: &str) {
     debug_assert!(!has_body || response.headers().contains_key(CONTENT_TYPE));
 }
 
-/// What is known of a request before it is admitted.
+/// Request metadata that is available before admission.
 struct RequestArrival<'a> {
     started: BootTime,
     path: &'a PathRoutes,
     method: Method,
     ids: RequestIds,
-    /// The address of the client, behind trusted proxies.
+    /// The client's address, resolved through trusted proxies.
     client: Option<IpAddr>,
-    /// Whether the route may change something.
     changes: bool,
 }
 
 impl<'a> RequestArrival<'a> {
     fn note(shared: &ApiContext, path: &'a PathRoutes, request: &HttpRequest) -> Self {
         let route = path.route(request.method());
-        // The headers of a question about a user's request describe that request, not the proxy
-        // that asks.
+        // On forward-auth routes, forwarding headers describe the user's request, not the calling
+        // proxy.
         let is_of_proxy = route.is_some_and(|route| matches!(route.access, RouteAccess::Proxy(_)));
         let trusted = match path.listener {
             _ if is_of_proxy => &[][..],
@@ -159,13 +155,12 @@ impl<'a> RequestArrival<'a> {
         }
     }
 
-    /// Notes the request for the audit log, if it belongs there.
     fn watch<'b>(&'b self, shared: &'b ApiContext, request: &HttpRequest) -> AuditGuard<'b> {
         let route = self.path.route(&self.method);
         AuditGuard::new(shared, route, request, &self.ids.request_id, self.client)
     }
 
-    /// What the audit log gets of a request whose work may outlast it.
+    /// Builds the audit record for work that may outlive the request.
     fn audit_record(&self, request: &HttpRequest) -> AuditRecord {
         AuditRecord {
             client: self.client.map_or("-".to_owned(), |it| it.to_string()),
@@ -177,8 +172,8 @@ impl<'a> RequestArrival<'a> {
         }
     }
 
-    /// The span of the log lines. At the default log level a read writes no line, and an unused
-    /// span costs as much as the lookup of the session.
+    /// Returns the request's span. Reads get none at the default log level, because they aren't
+    /// logged and a span costs as much as the session lookup.
     fn span(&self) -> Span {
         if self.changes || tracing::enabled!(target: LOG_TARGET, tracing::Level::DEBUG) {
             self.ids.span()
@@ -187,7 +182,7 @@ impl<'a> RequestArrival<'a> {
         }
     }
 
-    /// Logs why the request failed. Only a fault of this node (500) is logged above `debug`.
+    /// Logs why the request failed. Only internal errors (500) are logged above `debug`.
     fn log_failure(&self, problem: &Problem) {
         let (code, detail) = (problem.kind().code(), problem.detail());
         match problem.kind().status() {
@@ -201,9 +196,8 @@ impl<'a> RequestArrival<'a> {
         }
     }
 
-    /// Writes the access log line, and counts the request. Operators look for writes, bugs (500)
-    /// and unknown outcomes (504): these are logged at `info`. Reads and probes are many: they are
-    /// logged at `debug`, and the metrics count them.
+    /// Records the access log line and metrics. Writes, internal errors (500), and unknown outcomes
+    /// (504) are logged at `info`. Reads and probes are frequent, so they are logged at `debug`.
     fn log_and_count(&self, shared: &ApiContext, response: &HttpResponse) {
         let (status, method) = (response.status().as_u16(), &self.method);
         let elapsed_us = shared.clock.boot().us_since(self.started);
@@ -234,8 +228,7 @@ impl<'a> RequestArrival<'a> {
         count(self.path, method, status, elapsed_us);
     }
 
-    /// Writes a log line inside the span of the request. Creates the span if the request has none
-    /// yet.
+    /// Runs `log` in the request's span, creating the span if needed.
     fn inside(&self, line: impl FnOnce()) {
         if Span::current().is_none() {
             self.ids.span().in_scope(line)
@@ -245,22 +238,20 @@ impl<'a> RequestArrival<'a> {
     }
 }
 
-/// The ids of one request.
+/// The IDs that identify a request in logs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestIds {
     /// The client's ID if it is 1 to 128 visible ASCII characters, and a random ID otherwise.
     pub request_id: String,
-    /// The trace id of `traceparent` (W3C Trace Context), if there is a well-formed one.
+    /// The trace ID from a well-formed `traceparent` header (W3C Trace Context).
     pub(crate) trace_id: Option<String>,
 }
 
 impl RequestIds {
-    /// The span that the log lines of the request are written in.
     pub(crate) fn span(&self) -> Span {
         tracing::info_span!(target: LOG_TARGET, "request", request_id = %self.request_id, trace_id = self.trace_id)
     }
 
-    /// Reads the ids from the headers.
     pub fn read(headers: &HeaderMap) -> Self {
         let sent = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let request_id = sent(&REQUEST_ID_NAME)
@@ -277,7 +268,8 @@ fn is_request_id(text: &str) -> bool {
     (1..=REQUEST_ID_MAX).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic())
 }
 
-/// The trace id of a `traceparent`; later versions may have more parts, version `ff` is forbidden.
+/// Extracts the trace ID from `traceparent`. Future versions may add fields, and version `ff` is
+/// invalid.
 fn trace_id(text: &str) -> Option<&str> {
     let mut parts = text.split('-');
     let (version, trace, parent, flags) =
@@ -301,8 +293,7 @@ fn trace_id(text: &str) -> Option<&str> {
     .then_some(trace)
 }
 
-/// Listener, route, method and status. Each has few possible values, so the number of combinations
-/// is bounded.
+/// The listener, route, method, and status labels, all of which have low cardinality.
 type RequestLabels = (&'static str, &'static str, &'static str, u16);
 
 struct RequestMetrics {
@@ -321,12 +312,10 @@ impl RequestMetrics {
 }
 
 thread_local! {
-    /// A node answers few kinds of requests. Searching a short list is faster than computing the
-    /// hash of a key.
+    /// There are few label combinations, so a linear search is faster than hashing.
     static METRICS: RefCell<Vec<(RequestLabels, RequestMetrics)>> = RefCell::default();
 }
 
-/// Counts an answered request.
 pub(crate) fn count(path: &PathRoutes, method: &Method, status: u16, elapsed_us: u64) {
     let key = (
         path.listener.name(),
@@ -350,8 +339,8 @@ pub(crate) fn count(path: &PathRoutes, method: &Method, status: u16, elapsed_us:
     });
 }
 
-/// The metric label of a method. All unknown methods share one label, so that clients cannot add
-/// labels.
+/// Returns a method's metric label. Unknown methods share one, so that clients can't create new
+/// series.
 fn known_method(method: &Method) -> &'static str {
     match *method {
         Method::GET => "GET",

@@ -30,11 +30,8 @@ impl From<Consistency> for ReadConsistency {
     }
 }
 
-/// For routes that answer even if the node is not fresh: asks a majority only if the caller wants
-/// `consistency=strict`.
-///
-/// # Errors
-/// As [`ReadConsistency::ready`].
+/// Checks with a quorum only if the caller requested `consistency=strict`. Used by routes that also
+/// work on a stale node.
 pub(crate) async fn strict_if_asked(call: &Call) -> Result<(), Problem> {
     if ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::Local)?
         == ReadConsistency::Strict
@@ -44,17 +41,16 @@ pub(crate) async fn strict_if_asked(call: &Call) -> Result<(), Problem> {
     Ok(())
 }
 
-/// How long a read waits for a position.
+/// How long a read waits for the node to reach `Curfew-Position`.
 const POSITION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 impl Call {
-    /// Waits until this node has applied the position that the caller sent. A position of another
+    /// Waits until this node has applied the log up to `Curfew-Position`. A position from another
     /// cluster is ignored.
     ///
     /// # Errors
-    /// A field error when the position is malformed, `Kind::PositionAhead` when the cluster's log
-    /// has not reached it, and `Kind::NodeStale` when the wait takes too long.
-    /// `Kind::ApiKeyInvalid` when the caller's key was revoked in the meantime.
+    /// Fails if the position is malformed or ahead of the cluster's log, if the wait times out, or
+    /// if the caller's API key is revoked in the meantime.
     pub(crate) async fn wait_for_position(&self) -> Result<(), Problem> {
         let Some(text) = self.header(&POSITION)? else {
             return Ok(());

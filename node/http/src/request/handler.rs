@@ -13,15 +13,14 @@ use curfew_service::write::AppliedWrite;
 use curfew_state::State;
 use curfew_telemetry::names;
 
-/// A request that is answered from the state.
+/// A request that only reads the state.
 pub(crate) trait ReadRequest: Sized {
-    /// What the response needs from the state.
+    /// The result of [`Self::evaluate`].
     type Found;
 
-    /// The read level if the caller does not choose one.
     const LEVEL: ReadConsistency = ReadConsistency::PreferStrict;
 
-    /// Reads the parameters and the body.
+    /// Parses the parameters and the body.
     async fn read(call: &mut Call) -> Result<Self, Problem>;
 
     /// Looks up the result in the state. A rejection that may be based on outdated state is
@@ -32,25 +31,25 @@ pub(crate) trait ReadRequest: Sized {
     fn answer(&self, call: &Call, found: Self::Found) -> HandlerResult;
 }
 
-/// A request that changes something.
+/// A request that may change the state.
 pub(crate) trait WriteRequest: Sized {
-    /// Reads the parameters and the body. Checks that depend on the state or the time belong in
-    /// [`Self::act`], which does not run for a replay.
+    /// Parses the parameters and the body. Checks that depend on the state or the time belong in
+    /// [`Self::execute`], which is skipped for a replay.
     async fn read(call: &mut Call) -> Result<Self, Problem>;
 
-    /// Makes the change. Runs again after a refusal that may come from an outdated state.
+    /// Performs the write. Runs again if a rejection may have been based on outdated state.
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten>;
 
-    /// Builds the response: for the write itself, and for each retry with the same
+    /// Builds the response, both for the original request and for retries with the same
     /// `Idempotency-Key`.
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult;
 }
 
-/// Why nothing was written.
+/// The reason that [`WriteRequest::execute`] returned without an applied write.
 pub(crate) enum Unwritten {
-    /// The request needed no write. This is its response.
+    /// The response to a request that needed no write.
     Answer(Box<HttpResponse>),
-    /// The write was refused, or its outcome is unknown.
+    /// The write was rejected, or its outcome is unknown.
     Refused(Problem),
 }
 
@@ -66,10 +65,10 @@ impl From<Problem> for Unwritten {
     }
 }
 
-/// Answers a request from the state.
+/// Handles a read request.
 ///
 /// # Errors
-/// The errors of the route, or that this node cannot guarantee the read level.
+/// Fails if the route rejects the request or the node can't guarantee the requested consistency.
 pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
     let request = R::read(&mut call).await?;
     let level = ReadConsistency::parse(call.query.get("consistency"), R::LEVEL)?;
@@ -81,12 +80,12 @@ pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
     request.answer(&call, found)
 }
 
-/// Makes the change that a request asks for. If an earlier request with the same `Idempotency-Key`
-/// made it, its response is replayed.
+/// Handles a write request. If a write with the same `Idempotency-Key` was already applied, replays
+/// its response.
 ///
 /// # Errors
-/// The errors of the route. A refusal that may come from an outdated state is decided again after
-/// this node has caught up.
+/// Fails if the route rejects the request. If the rejection may be based on outdated state, the
+/// node first catches up and retries.
 pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
     let before = idempotency::known_before(&call).await?;
     let mut request = W::read(&mut call).await?;
@@ -105,7 +104,8 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
                 Err(problem) if problem.kind() == Kind::OutcomeUnknown => (problem, false),
                 answer => return answer,
             },
-            // This node may have learned only now that the first request has left nothing to do.
+            // The request may be a no-op only because an earlier attempt was just applied on this
+            // node.
             Err(Unwritten::Answer(response)) => {
                 return match call.service().done_before()? {
                     Some(written) => answer_again(&call, &request, written).await,
@@ -122,7 +122,7 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
         }
         match call.service().catch_up().await {
             Ok(()) => is_certain = true,
-            // The outcome stays unknown. The first error says more than the second.
+            // The outcome is still unknown, and the original error is more informative.
             Err(_) if problem.kind() == Kind::OutcomeUnknown => return Err(problem),
             Err(cannot_tell) => return Err(cannot_tell),
         }
@@ -135,7 +135,6 @@ pub(crate) async fn write<W: WriteRequest>(mut call: Call) -> HandlerResult {
     }
 }
 
-/// Builds the response to a write.
 async fn answer<W: WriteRequest>(call: &Call, request: &W, written: AppliedWrite) -> HandlerResult {
     let index = written.index;
     let mut response = request.answer(call, written).await?;

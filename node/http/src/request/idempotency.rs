@@ -18,21 +18,19 @@ use curfew_model::domain::Idempotency;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::write::AppliedWrite;
 
-/// The request header.
 pub(crate) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The response header that marks a replay.
 const REPLAYED: &str = "idempotency-replayed";
-/// The maximum key length, in bytes.
 const KEY_MAX_BYTES: usize = 255;
-/// A label that is hashed first, so that these hashes cannot be mistaken for others.
+/// The domain separation prefix for idempotency hashes.
 const LABEL: &[u8] = b"curfew idempotency v1";
 
 impl Call {
-    /// Reads the caller's `Idempotency-Key`, if there is one. Runs for every write, and on a read
-    /// route when the request turns out to write.
+    /// Reads the `Idempotency-Key`, if any. Called for every write, including reads that turn out
+    /// to need a write.
     ///
     /// # Errors
-    /// When the header is malformed, or the body cannot be read.
+    /// Fails if the header is malformed or the body can't be read.
     pub(crate) async fn take_key(&mut self) -> Result<(), Problem> {
         let Some(key) = key(self.request.headers())?.map(str::to_owned) else {
             return Ok(());
@@ -56,12 +54,12 @@ impl Call {
     }
 }
 
-/// The recorded write of this request's `Idempotency-Key`, as far as it can be found before the
-/// request is tried. For a change outside the replicated state a majority is asked first, because
-/// `apply` cannot recognize a retry of it.
+/// Looks up the write recorded under the request's `Idempotency-Key` before the request runs.
+/// Changes outside the replicated state always check with a quorum, because `apply` can't detect
+/// their retries.
 ///
 /// # Errors
-/// The errors of a replay, or that no majority answers.
+/// Fails if the write can't be replayed or no quorum responds.
 pub(crate) async fn known_before(call: &Call) -> Result<Option<AppliedWrite>, Problem> {
     let Some(name) = &call.name else {
         return Ok(None);
@@ -77,13 +75,12 @@ pub(crate) async fn known_before(call: &Call) -> Result<Option<AppliedWrite>, Pr
     if !call.changes_cluster() && !known_here() {
         return Ok(None);
     }
-    // The response may show a secret, and it shows the current session. So catch up, which also
-    // checks the API key again.
+    // The response contains the current session and possibly a secret, so catch up first. This also
+    // revalidates the API key.
     call.service().catch_up().await?;
     call.service().done_before()
 }
 
-/// Marks a response as a replay.
 pub(crate) fn mark(response: &mut HttpResponse) {
     response.headers_mut().insert(
         HeaderName::from_static(REPLAYED),
@@ -91,14 +88,12 @@ pub(crate) fn mark(response: &mut HttpResponse) {
     );
 }
 
-/// Whether the request has an `Idempotency-Key`, and an earlier request with that key may have
-/// caused this refusal.
+/// Returns whether an earlier request with the same `Idempotency-Key` may have caused `problem`.
 pub(crate) fn may_be_repeated(call: &Call, problem: &Problem) -> bool {
     call.name.is_some() && may_be_of_a_repetition(problem.kind())
 }
 
-/// Whether an earlier run of the same write may have caused this refusal. Errors of the request
-/// itself do not count: the earlier run would have failed too.
+/// Excludes errors in the request itself, because an earlier attempt would have failed too.
 fn may_be_of_a_repetition(kind: Kind) -> bool {
     let of_the_request = [
         Kind::InvalidRequest,
@@ -113,12 +108,12 @@ fn may_be_of_a_repetition(kind: Kind) -> bool {
     kind == Kind::OutcomeUnknown || (kind.status() < 500 && !of_the_request.contains(&kind))
 }
 
-/// The `Idempotency-Key` of a request, if it has one: 1 to 255 visible ASCII characters. Quotes
-/// around the key are not part of it (the IETF draft defines a structured field). A key in quotes
-/// may also contain spaces.
+/// Parses the optional `Idempotency-Key`, which must be 1 to 255 visible ASCII characters. The IETF
+/// draft defines a structured field, so surrounding quotes are stripped, and a quoted key may
+/// contain spaces.
 ///
 /// # Errors
-/// [`Kind::InvalidRequest`] when the header is repeated or malformed.
+/// Fails if the header is repeated or malformed.
 pub(crate) fn key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let Some(sent) = one_header(headers, &IDEMPOTENCY_KEY)? else {
         return Ok(None);
@@ -144,10 +139,10 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     }
 }
 
-/// What identifies a write: the caller, the method, the path and the key. A retry must also have
-/// the same query and body.
+/// A write is identified by its caller, method, path, and key. A retry must also have the same
+/// query and body.
 pub(crate) struct Named<'a> {
-    /// The id of the caller's API key.
+    /// The ID of the caller's API key.
     pub(crate) caller: &'a [u8],
     pub(crate) method: &'a str,
     pub(crate) path: &'a str,
@@ -157,7 +152,7 @@ pub(crate) struct Named<'a> {
 }
 
 impl Named<'_> {
-    /// The hashes that go into the log entry.
+    /// Computes the hashes that are stored in the log entry.
     pub(crate) fn hashed(&self) -> Idempotency {
         let scope = hash(&[
             self.caller,
@@ -173,8 +168,7 @@ impl Named<'_> {
     }
 }
 
-/// SHA-256 over the parts, each after its length, so that two different lists of parts never hash
-/// the same bytes.
+/// Hashes the parts with SHA-256. Length prefixes make the encoding unambiguous.
 fn hash(parts: &[&[u8]]) -> [u8; 32] {
     let mut context = Context::new(&SHA256);
     context.update(LABEL);

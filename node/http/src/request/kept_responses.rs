@@ -8,58 +8,54 @@ use curfew_state::{SessionRow, State};
 use curfew_verifier::seen::{Kept, Seen};
 use std::sync::Arc;
 
-/// How many responses to credentials a node keeps. With usual sessions, they need 90 MB.
+/// Cache capacity for credentials that have been used. This is about 90 MB with typical sessions.
 const KEPT_MAX: usize = 65_536;
-/// How many it keeps for session tokens that were not used yet. Most of them are not used within
-/// minutes.
+/// Cache capacity for newly issued session tokens, most of which go unused for minutes.
 const NEW_KEPT_MAX: usize = 8_192;
-/// The most bytes of a response and its credential. Longer ones are not kept, so all together need
-/// at most 200 MB.
+/// Maximum combined size of a cached response and its credential, which bounds the cache at 200 MB.
 const BYTES_MAX: usize = 2_560;
-/// In how many parts a node looks for outdated responses, one each second.
+/// The number of shards in a full sweep. One is swept per second.
 const SWEEP_PARTS: usize = 32;
 
-/// The responses that this node keeps.
 pub(crate) struct KeptResponses {
     used: Seen<KeptResponse>,
     new: Seen<KeptResponse>,
 }
 
-/// A response, and all that it depends on.
+/// A response and the data needed to check that it is still valid.
 pub(crate) struct KeptResponse {
     /// A JWT, or the hash of a session token.
     credential: Box<str>,
     pub(crate) session_id: SessionId,
-    /// The application that started the session.
+    /// The application that created the session.
     pub(crate) client_id: Box<str>,
     pub(crate) body: Bytes,
     row: SessionRow,
     terms: ResponseTerms,
-    /// From this moment on, the response would differ.
     until: Timestamp,
 }
 
-/// What a response depends on besides its session and the time. Any change replaces one of these
-/// records.
+/// The inputs to a response other than its session and the time. Every change replaces the `Arc`,
+/// so they can be compared by pointer.
 pub(crate) struct ResponseTerms {
     policy: Arc<PolicyInForce>,
     keyring: Arc<Keyring>,
 }
 
-/// A response to a good credential.
+/// A successful response to insert into the cache.
 pub(crate) struct NewResponse<'a> {
     pub(crate) credential: &'a str,
-    /// Until when the credential is valid, if its session stays active.
+    /// When the credential expires, assuming that its session stays active.
     pub(crate) until: Timestamp,
     pub(crate) session: &'a Session,
-    /// `None`: the visitor has not logged in.
+    /// `None` for an anonymous session.
     pub(crate) minted: Option<&'a Minted>,
     pub(crate) body: &'a Bytes,
 }
 
 impl ResponseTerms {
-    /// The current records. Take them before the credential is checked: a change during the check
-    /// then replaces one of them.
+    /// Captures the policy and keyring. Call this before validating the credential, so that a
+    /// concurrent change invalidates the entry.
     pub(crate) fn current(state: &State) -> Self {
         Self {
             policy: state.policy_in_force().clone(),
@@ -83,7 +79,7 @@ impl Default for KeptResponses {
 }
 
 impl KeptResponses {
-    /// The last response to this credential, if it would be the same now.
+    /// Returns the cached response for `credential` if it is still valid.
     pub(crate) fn find(
         &self,
         state: &State,
@@ -99,25 +95,24 @@ impl KeptResponses {
         good(&self.used).or_else(|| good(&self.new))
     }
 
-    /// Frees the outdated responses of one part. Otherwise memory would grow for hours, until all slots are full.
+    /// Evicts expired responses from one shard. Otherwise, memory use would grow for hours until
+    /// every slot is full.
     pub(crate) fn sweep(&self, part: usize, now: Timestamp) {
         for kept in [&self.used, &self.new] {
             kept.sweep_part(part, SWEEP_PARTS, now.unix_seconds());
         }
     }
 
-    /// Keeps a response.
     pub(crate) fn keep(&self, state: &State, terms: ResponseTerms, response: &NewResponse<'_>) {
         keep(&self.used, state, terms, response);
     }
 
-    /// Keeps the response to a session token that was just made.
+    /// Caches the response for a newly issued session token.
     pub(crate) fn keep_new(&self, state: &State, terms: ResponseTerms, response: &NewResponse<'_>) {
         keep(&self.new, state, terms, response);
     }
 }
 
-/// Keeps a response, if it would be the same for a while.
 fn keep(
     kept: &Seen<KeptResponse>,
     state: &State,
@@ -131,8 +126,7 @@ fn keep(
         body,
         ..
     } = *response;
-    // At this moment, the response changes: the session expires, the node must note again that the
-    // session was seen, or the session gets a new JWT.
+    // The response changes when the session expires, is due for a touch, or needs a new JWT.
     let noted_again = session.last_seen_at.plus_ms(session.touch_interval_ms());
     let until = response
         .until
@@ -142,7 +136,7 @@ fn keep(
     if body.len() + credential.len() > BYTES_MAX {
         return;
     }
-    // Without a matching row, the response shows something that the record lacks, such as a later
+    // If no row matches, the response contains data that isn't stored yet, such as a newer
     // last-seen time.
     let Some(row) = state.row_of(session) else {
         return;
@@ -170,7 +164,7 @@ impl Kept for KeptResponse {
         &self.credential
     }
 
-    /// A full set replaces the response that is good for the shortest time.
+    /// A full cache evicts the response that expires first.
     fn priority(&self) -> u64 {
         self.until.unix_seconds()
     }

@@ -1,7 +1,7 @@
 //! Request handling that all routes share: admission, read consistency, proposing, retrying, and
 //! confirming writes, and producing the response, log line, and metrics.
 //!
-//! Every request starts at `enter::enter`.
+//! Every request starts at `dispatch::handle_request`.
 
 pub(crate) mod admission;
 pub(crate) mod audit_note;

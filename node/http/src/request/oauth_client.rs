@@ -22,17 +22,16 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// The API key that a client sent.
 pub(crate) struct ClientApiKey {
     pub(crate) hash: SecretHash,
-    /// The client ids that came with the key: one of them must be its name or its id. Empty if only
-    /// the key was sent.
+    /// The client IDs sent with the key. If there are any, one must match the key's name or ID.
     pub(crate) client_ids: Vec<String>,
 }
 
-/// The API key of a request.
+/// Extracts the API key from a request.
 ///
-/// `is_known` says whether this node knows a key with this hash.
+/// `is_known` returns whether this node has a key with the given hash.
 ///
 /// # Errors
-/// [`Kind::ApiKeyMissing`] without a key, [`Kind::InvalidRequest`] when it is sent in two ways.
+/// Fails if the key is missing or is sent in both the header and the form.
 pub(super) async fn key_of(
     call: &mut Call,
     is_known: impl Fn(&SecretHash) -> bool,
@@ -60,8 +59,8 @@ fn missing_credentials() -> Problem {
     )
 }
 
-/// The possible readings of an `Authorization` header. By the standard, a client form-encodes name
-/// and key before it puts them into Basic. Some clients do this, others do not.
+/// Returns the possible interpretations of an `Authorization` header. The standard requires
+/// form-encoding Basic credentials, but not all clients comply.
 fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
     let (scheme, sent) = header.split_once(' ').ok_or_else(missing_credentials)?;
     let sent = sent.trim_start_matches(' ');
@@ -85,7 +84,7 @@ fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
     let (id, secret) = pair.split_once(':').ok_or_else(malformed)?;
     let named = |id: String| Some(id).filter(|id| !id.is_empty());
     let mut ways = vec![(named(id.to_owned()), secret.to_owned())];
-    // The name of an API key may contain a colon, its secret does not.
+    // An API key's name may contain a colon, but its secret can't.
     if let Some((id, secret)) = pair.rsplit_once(':').filter(|(_, last)| *last != secret) {
         ways.push((named(id.to_owned()), secret.to_owned()));
     }
@@ -95,8 +94,8 @@ fn in_header(header: &str) -> Result<Vec<(Option<String>, String)>, Problem> {
     Ok(ways)
 }
 
-/// Chooses the reading whose key this node knows. If this node knows no such key, the last reading
-/// counts, and the admission looks up its key again after a barrier.
+/// Selects the candidate whose key this node knows. Falls back to the last candidate, which
+/// admission looks up again after a barrier.
 fn known_one(
     ways: Vec<(Option<String>, String)>,
     form: &Form,

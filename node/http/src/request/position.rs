@@ -1,6 +1,6 @@
 //! `Curfew-Position` provides read-your-writes consistency on any node. A write returns its log
 //! position. If a read sends that position, the node first waits until it has applied the log up to
-//! that point (see `freshness`).
+//! that point (see `consistency`).
 
 use super::call::{Call, HandlerResult};
 use super::context::ApiContext;
@@ -11,13 +11,12 @@ use curfew_service::error::{Problem, problems};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The header of requests and responses.
 pub(crate) static POSITION: HeaderName = HeaderName::from_static("curfew-position");
 
-/// The position of an index in this cluster's log.
+/// Returns the position of `index` in this cluster's log.
 ///
 /// # Errors
-/// `Kind::NotFormed` on a node that belongs to no cluster.
+/// Fails if the node has not joined a cluster.
 pub(crate) fn at(shared: &ApiContext, index: LogIndex) -> Result<Position, Problem> {
     let cluster = shared
         .cluster
@@ -42,10 +41,10 @@ pub struct WritePosition {
 }
 
 impl WritePosition {
-    /// The response to a write that has nothing else to show.
+    /// Builds a response that contains only the write's position.
     ///
     /// # Errors
-    /// On a node that belongs to no cluster.
+    /// Fails if the node has not joined a cluster.
     pub(crate) fn at(call: &Call, index: LogIndex) -> HandlerResult {
         let position = at(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(Self {

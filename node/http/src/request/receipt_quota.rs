@@ -4,12 +4,10 @@
 use curfew_platform::clock::BootTime;
 use std::sync::{Mutex, PoisonError};
 
-/// The most receipts that a node writes in a second for calls on `api`.
 const API_PER_SECOND_MAX: u32 = 10;
-/// The same for calls on `admin`.
 const ADMIN_PER_SECOND_MAX: u32 = 200;
 
-/// For `api` and for `admin`: when the current second began, and the receipts since then.
+/// The start time and receipt count of each listener's current one-second window.
 #[derive(Default)]
 pub(crate) struct ReceiptQuota(Mutex<[(BootTime, u32); 2]>);
 

@@ -10,9 +10,9 @@ use curfew_service::scope::ApiScope;
 use schemars::{Schema, SchemaGenerator};
 use std::fmt;
 
-/// The status that the proxy wants instead of 403 when the node cannot decide.
+/// Lets a proxy request 503 instead of 403 when the node can't validate a credential.
 static UNAVAILABLE: HeaderName = HeaderName::from_static("curfew-unavailable-status");
-/// Which listener a route is on.
+/// Identifies one of a node's HTTP listeners.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ListenerName {
     /// For applications and verifiers.
@@ -22,7 +22,7 @@ pub enum ListenerName {
 }
 
 impl ListenerName {
-    /// The name as metrics, logs and settings use it.
+    /// Returns the name used in metrics, logs, and settings.
     #[must_use]
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -41,13 +41,13 @@ impl fmt::Display for ListenerName {
 /// Who may call a route.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RouteAccess {
-    /// Everybody.
+    /// No authentication is required.
     Open,
-    /// Callers with a valid API key, whatever its scopes are.
+    /// Callers with a valid API key, regardless of its scopes.
     AnyKey,
     /// Callers whose API key has this scope.
     Scope(ApiScope),
-    /// Callers with the scope `admin:read`; everybody if the setting `metrics_public` is on.
+    /// Callers with the `admin:read` scope, or anyone if `metrics_public` is set.
     Metrics,
     /// Like [`Self::Scope`]. OAuth clients can also send the key with Basic authentication or in
     /// the form.
@@ -55,46 +55,42 @@ pub enum RouteAccess {
     /// A proxy whose API key has this scope. The key is sent in a dedicated header. Any method is
     /// accepted, because some proxies preserve the method of the user's request.
     Proxy(ApiScope),
-    /// A user's own session, by its session token.
+    /// A user, authenticated by a session token.
     User,
-    /// A login provider, by the signature of the token in the body.
+    /// An identity provider, authenticated by the signed token in the body.
     Provider,
 }
 
-/// One route.
+/// An entry in the route table.
 pub struct Route {
-    /// The name of the route's group: its tag in the OpenAPI document.
+    /// The route's tag in the OpenAPI document.
     pub(crate) group: &'static str,
     /// The route's doc comment in the table: a summary, then the details.
     pub(crate) about: &'static str,
-    /// The HTTP method. `HEAD` is answered like `GET`.
+    /// `GET` routes also serve `HEAD`.
     pub method: Method,
-    /// The path. Parts in braces are parameters.
+    /// The path, with parameters in braces.
     pub pattern: &'static str,
-    /// The listeners that have the route.
     pub listeners: &'static [ListenerName],
-    /// Who may call the route.
     pub access: RouteAccess,
-    /// What a request does.
     pub effect: Effect,
-    /// The known query parameters. All others are refused.
+    /// The allowed query parameters. All others are rejected.
     pub parameters: &'static [&'static str],
-    /// The type of the JSON body that the route takes.
+    /// `None` if the route has no JSON request body.
     pub(crate) takes: Option<SchemaOf>,
-    /// Whether that body may be left out.
     pub(crate) may_lack_body: bool,
     pub(crate) body_limit: BodyLimit,
     /// The status of a successful response.
     pub(crate) status: u16,
-    /// The type of the response's JSON body; `None` if the body is not JSON.
+    /// `None` if the response is not JSON.
     pub(crate) gives: Option<SchemaOf>,
-    /// The errors of this route, besides those that all routes of its kind have.
+    /// Route-specific errors, in addition to the common ones.
     pub(crate) refuses: &'static [Kind],
     pub(crate) handler: RouteHandler,
 }
 
 impl Route {
-    /// How the audit log records a call that was admitted; `None`: not at all.
+    /// Returns how admitted requests are audited, or `None` if they aren't.
     pub(crate) fn audited(&self) -> Option<Audited> {
         use ApiScope::{
             AdminKeys, AdminMembers, AdminRead, AdminWrite, SessionsRevoke, SessionsWrite,
@@ -121,8 +117,8 @@ impl Route {
     }
 }
 
-/// The status for the proxy when the node cannot decide. The default is 403, because nginx turns
-/// every status but 401 and 403 into 500. A proxy can ask for 503.
+/// Returns the status to send a proxy if the node can't validate a credential. The default is 403,
+/// because nginx turns errors other than 401 and 403 into 500. A proxy can request 503.
 pub fn status_unavailable(headers: &HeaderMap) -> u16 {
     if headers
         .get(&UNAVAILABLE)
@@ -137,7 +133,7 @@ pub fn status_unavailable(headers: &HeaderMap) -> u16 {
 /// Adds the schema of a type to the OpenAPI document, and returns a reference to it.
 pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// All routes of one path on one listener.
+/// The routes that share a path on one listener.
 pub(crate) struct PathRoutes {
     pub(crate) listener: ListenerName,
     /// Whether the listener accepts connections only from this machine.
@@ -147,7 +143,7 @@ pub(crate) struct PathRoutes {
 }
 
 impl PathRoutes {
-    /// The paths of a listener, in the order of `routes`.
+    /// Groups a listener's routes by path, preserving their order.
     pub(crate) fn all(
         routes: &'static [Route],
         listener: ListenerName,
@@ -171,7 +167,7 @@ impl PathRoutes {
         paths
     }
 
-    /// All unknown paths.
+    /// Returns the fallback for unknown paths.
     pub(crate) fn unknown(listener: ListenerName) -> Self {
         Self {
             listener,
@@ -181,7 +177,6 @@ impl PathRoutes {
         }
     }
 
-    /// The route for a method.
     pub(crate) fn route(&self, method: &Method) -> Option<&'static Route> {
         let wanted = if *method == Method::HEAD {
             &Method::GET
@@ -194,11 +189,11 @@ impl PathRoutes {
             .find(|route| route.method == *wanted || matches!(route.access, RouteAccess::Proxy(_)))
     }
 
-    /// The route that answers a request.
+    /// Finds the route for `method`.
     ///
     /// # Errors
-    /// [`Kind::NoRoute`] for an unknown path, [`Kind::MethodNotAllowed`] when no route of the path
-    /// takes the method.
+    /// Returns [`Kind::NoRoute`] for an unknown path and [`Kind::MethodNotAllowed`] for an
+    /// unsupported method.
     pub(crate) fn find(&self, method: &Method) -> Result<&'static Route, Problem> {
         if self.routes.is_empty() {
             let detail = "there is no such resource on this listener; docs/reference/http-api.md lists the routes of each listener";
@@ -208,7 +203,6 @@ impl PathRoutes {
             .ok_or_else(|| Problem::method(self.allow()))
     }
 
-    /// The kind of client that gets the errors of a request.
     pub(crate) fn reader(&self, method: &Method, headers: &HeaderMap) -> ErrorRecipient {
         match self.route(method).map(|route| route.access) {
             Some(RouteAccess::Client(_)) => ErrorRecipient::OAuth {
@@ -223,8 +217,8 @@ impl PathRoutes {
         }
     }
 
-    /// The path patterns to register. Envoy appends the path of the user's request to the path of a
-    /// proxy's route, so that route also accepts longer paths.
+    /// Returns the patterns to register. Proxy routes also match subpaths, because Envoy appends
+    /// the path of the user's request.
     pub(crate) fn paths(&self) -> Vec<String> {
         let is_of_proxy = self
             .routes
@@ -236,7 +230,7 @@ impl PathRoutes {
             .collect()
     }
 
-    /// The value of the header `Allow`.
+    /// Returns the value of the `Allow` header.
     pub(crate) fn allow(&self) -> String {
         let mut allowed = Vec::new();
         for route in &self.routes {
@@ -249,7 +243,6 @@ impl PathRoutes {
     }
 }
 
-/// Whether a request has a bearer token in `Authorization`.
 pub(crate) fn sends_bearer(headers: &HeaderMap) -> bool {
     headers
         .get(AUTHORIZATION)

@@ -6,7 +6,7 @@ use crate::request::context::ApiContext;
 use actix_web::HttpResponse;
 use curfew_service::error::{Kind, Problem};
 
-/// The certificate that clients should trust; `None` if the cluster has no CA.
+/// Returns the certificate that clients should trust, if the cluster has a CA.
 pub(crate) fn trusted_pem(node: &ApiContext) -> Option<String> {
     let state = node.cluster.view().read();
     state.cas().map(|cas| cas.trusted().pem.clone())

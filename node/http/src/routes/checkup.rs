@@ -104,8 +104,8 @@ pub(crate) async fn for_key(call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(checkup))
 }
 
-/// The verdict on one application: whether it stores sessions, whether its users are visible, and
-/// whether its logouts hold.
+/// Checks whether an application stores sessions, whether its users can be identified, and whether
+/// its logouts take effect.
 async fn check_application(
     call: &Call,
     name: &str,

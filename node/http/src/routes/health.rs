@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Headers that a proxy adds to the request of another machine.
+/// Headers that indicate a proxied request.
 const FORWARDED: [&str; 2] = ["forwarded", "x-forwarded-for"];
 
 /// A condition that is either required for readiness or reported for the operator's information.
@@ -42,13 +42,13 @@ impl Condition {
         }
     }
 
-    /// A condition without which the process is not ready.
+    /// Creates a condition that is required for readiness.
     pub fn needed(name: &'static str, held: Result<String, String>) -> Self {
         Self::new(name, true, held)
     }
 
-    /// A condition that does not affect readiness. Requests that depend on it fail with a specific
-    /// error.
+    /// Creates a condition that doesn't affect readiness. Requests that depend on it fail with a
+    /// specific error.
     pub fn wanted(name: &'static str, held: Result<String, String>) -> Self {
         Self::new(name, false, held)
     }
@@ -62,12 +62,11 @@ pub struct Readiness {
     pub conditions: Option<Vec<Condition>>,
 }
 
-/// `GET /livez`: the process answers.
+/// `GET /livez`
 pub(crate) async fn livez(_: Call) -> HandlerResult {
     Ok(alive())
 }
 
-/// The response of `/livez`.
 pub fn alive() -> HttpResponse {
     HttpResponse::Ok().json(Readiness {
         status: "alive".to_owned(),
@@ -76,17 +75,17 @@ pub fn alive() -> HttpResponse {
     })
 }
 
-/// `GET /readyz`: whether this node should get requests.
+/// `GET /readyz` reports whether this node should receive traffic.
 pub(crate) async fn readyz(call: Call) -> HandlerResult {
     let verbose = call.query.get("verbose").is_some() && may_see_details(&call)?;
     Ok(readiness(&conditions(&call.shared), verbose))
 }
 
-/// The details of a route without an API key name other nodes and cluster secrets. So if other
-/// machines can reach the listener, they need one.
+/// Returns whether the caller may see details on a public route. Details identify other nodes and
+/// cluster secrets, so they require an API key if other machines can reach the listener.
 ///
 /// # Errors
-/// When the request has such a key, and the node refuses it.
+/// Fails if the request's API key is rejected.
 pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
     let is_forwarded = FORWARDED
         .iter()
@@ -96,7 +95,7 @@ pub(crate) fn may_see_details(call: &Call) -> Result<bool, Problem> {
     }
     match call.identify_for(ApiScope::AdminRead) {
         Err(problem) if call.headers().contains_key(AUTHORIZATION) => Err(problem),
-        // A browser adds its cookie by itself, so a refused cookie counts like no cookie.
+        // Browsers send cookies automatically, so treat a rejected cookie as absent.
         identified => Ok(identified.is_ok()),
     }
 }
@@ -120,7 +119,6 @@ pub(crate) fn tell_members(shared: &Arc<ApiContext>) {
     });
 }
 
-/// What the checks look at.
 pub(crate) fn checked_cluster<'a>(
     shared: &'a ApiContext,
     status: &'a ClusterStatus,
@@ -151,13 +149,12 @@ pub(crate) fn checked_cluster<'a>(
     }
 }
 
-/// The time by which a certificate or a backup is too old. The wall clock or cluster time can be in
-/// the future, and neither alone may take a node out of service.
+/// Returns the time used to check the age of certificates and backups. Either the wall clock or
+/// cluster time could be ahead, and one bad clock must not take the node out of service.
 fn earliest_now(cluster: &Cluster) -> Timestamp {
     cluster.now().min(Timestamp(cluster.clock().wall_ms()))
 }
 
-/// The response of `/readyz`.
 pub fn readiness(conditions: &[Condition], verbose: bool) -> HttpResponse {
     let failing: Vec<_> = conditions
         .iter()
@@ -181,12 +178,11 @@ pub fn readiness(conditions: &[Condition], verbose: bool) -> HttpResponse {
         })
 }
 
-/// `GET /metrics`: Prometheus text, format 0.0.4.
+/// `GET /metrics`, in Prometheus text format 0.0.4.
 pub(crate) async fn metrics(call: Call) -> HandlerResult {
     Ok(scraped(&call.shared.telemetry))
 }
 
-/// The response of `/metrics`.
 pub fn scraped(telemetry: &Telemetry) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
@@ -284,8 +280,8 @@ fn conditions(shared: &ApiContext) -> Vec<Condition> {
     conditions
 }
 
-/// Whether the wall clock is followed. A clock behind cluster time is reported first, because
-/// accepting that clock does not set cluster time back.
+/// Checks that the node follows its wall clock. A clock behind cluster time is reported first,
+/// because accepting it wouldn't move cluster time back.
 fn clock(cluster: &Cluster) -> Result<String, String> {
     let offset_ms = cluster.clock_offset_ms();
     if offset_ms < 0 && offset_ms.unsigned_abs() > STEP_MS {
@@ -303,7 +299,7 @@ fn clock(cluster: &Cluster) -> Result<String, String> {
     )
 }
 
-/// A message for the operator that describes the clock problem and its fix.
+/// Describes a clock problem and how to fix it.
 fn clock_advice(why: ClockRejection) -> String {
     let what = match why {
         ClockRejection::Stepped => "the wall clock jumped, so this node is ignoring it",

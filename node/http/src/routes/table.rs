@@ -933,7 +933,7 @@ mod tests {
                 "{} {} stands there twice",
                 route.method, route.pattern
             );
-            // A path after a pattern that covers it would never be reached.
+            // A route is unreachable if an earlier pattern matches its path.
             let covered = |earlier: &Route| {
                 let mut parts = earlier.pattern.split('/').zip(route.pattern.split('/'));
                 let as_long =
@@ -956,7 +956,8 @@ mod tests {
                     route.method,
                     Method::POST | Method::PUT | Method::PATCH | Method::DELETE
                 ) && !reads_by_post(route)
-                    // Such a logout has no `Idempotency-Key`, and must not wait for a fresh node.
+                    // A provider's logout has no `Idempotency-Key` and must not wait for the node
+                    // to be fresh.
                     && route.access != Provider
             );
         }

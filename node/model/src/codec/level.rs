@@ -5,7 +5,7 @@
 //! the level, and the adapters in this file tell it which level a value requires.
 //!
 //! A level is also a version of the peer protocol. The leader raises the cluster's level once all
-//! members support it, and refuses to write newer records until then.
+//! members support it, and writes no newer records until then.
 //!
 //! To add a field to the session (paths are relative to `node/`):
 //!
@@ -25,7 +25,8 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cell::Cell;
 
-/// What each format level brought. Earlier levels have no entry: every release reads them.
+/// The features that each format level introduced. Earlier levels are omitted because every release
+/// supports them.
 pub(crate) const LEVELS: &[(u32, &str)] = &[
     (
         LAST_UNRECORDED_LEVEL,
@@ -63,19 +64,19 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
     ),
 ];
 
-/// Releases up to this level do not record the level of a cluster, and their records do not name it.
+/// The last level that is stored neither in the cluster state nor in record headers.
 pub const LAST_UNRECORDED_LEVEL: u32 = 14;
-/// From this level on, no member can go back to a release that reads only data format 3.
+/// From this level on, members cannot be downgraded to a release that reads only data format 3.
 pub const FORMAT_4_LEVEL: u32 = 19;
-/// From this level on, the cluster keeps receipts.
+/// From this level on, the cluster stores revocation receipts.
 pub const RECEIPTS_LEVEL: u32 = 20;
-/// From this level on, the cluster keeps applications apart.
+/// From this level on, applications are isolated from each other.
 pub const APPLICATIONS_LEVEL: u32 = 21;
-/// From this level on, each write has a ticket.
+/// From this level on, each write has a sequence ID.
 pub const SEQUENCE_IDS_LEVEL: u32 = 22;
-/// From this level on, an application can have plain keys and hashes.
+/// From this level on, an application can have non-session keys and hashes.
 pub const PLAIN_KEYS_LEVEL: u32 = 22;
-/// From this level on, the cluster knows how the logouts of a provider fare.
+/// From this level on, the cluster monitors whether identity provider logouts succeed.
 pub const WATCHED_LOGOUTS_LEVEL: u32 = 22;
 /// From this level on, a restored cluster records the clusters that it replaces.
 pub const LINEAGE_LEVEL: u32 = 23;
@@ -96,16 +97,18 @@ pub const DIGEST_VOTE_LEVEL: u32 = 24;
 pub const PROGRESS_LEVEL: u32 = 24;
 /// The level of the oldest releases that a cluster may still contain.
 pub const OLDEST_LEVEL: u32 = 13;
-/// The newest level that this release knows.
+/// The newest level that this release supports.
 pub const NEWEST_LEVEL: u32 = LEVELS[LEVELS.len() - 1].0;
 
 thread_local! {
-    /// The level at which this thread encodes or decodes, and the highest one that the value has
-    /// needed so far. Outside the codec, for example in JSON, a value has all its members.
+    /// The level at which this thread is encoding or decoding, and the highest level that the value
+    /// has required so far. Other formats, such as JSON, see the newest level and so include every
+    /// field.
     static LEVEL: Cell<(u32, u32)> = const { Cell::new((NEWEST_LEVEL, OLDEST_LEVEL)) };
 }
 
-/// Runs `work` at a level. Also returns the highest level that a value has asked for.
+/// Runs `f` at the given level. Returns its result and the highest level passed to
+/// [`require_level`] during the call.
 pub(super) fn run_at_level<T>(level: u32, work: impl FnOnce() -> T) -> (T, u32) {
     struct Restore((u32, u32));
     impl Drop for Restore {
@@ -119,7 +122,7 @@ pub(super) fn run_at_level<T>(level: u32, work: impl FnOnce() -> T) -> (T, u32) 
     (result, needed)
 }
 
-/// Marks the value that is being encoded: only releases from this level on can read it.
+/// Marks the value being encoded as requiring at least this level.
 pub fn needs(level: u32) {
     let (at, needed) = LEVEL.get();
     LEVEL.set((at, needed.max(level)));
@@ -129,15 +132,13 @@ fn has(level: u32) -> bool {
     LEVEL.get().0 >= level
 }
 
-/// For a member that a record got at level `AT`: `#[serde(with = "Since::<15>")]`. In older records
-/// it has its default value, so that default must never change.
+/// A serde adapter for a field that was added at level `AT`, as in
+/// `#[serde(with = "Since::<15>")]`. Older records decode to the field's default value, so that
+/// default must never change.
 pub struct Since<const AT: u32>;
 
 impl<const AT: u32> Since<AT> {
-    /// Writes nothing below the level.
-    ///
-    /// # Errors
-    /// Those of the serializer.
+    /// Omits the field below level `AT`.
     pub fn serialize<T, S>(value: &T, serializer: S) -> Result<S::Ok, S::Error>
     where
         T: Serialize + Default + PartialEq,
@@ -154,10 +155,7 @@ impl<const AT: u32> Since<AT> {
         }
     }
 
-    /// Returns the default below the level.
-    ///
-    /// # Errors
-    /// Those of the deserializer.
+    /// Returns the default value below level `AT`.
     pub fn deserialize<'de, T, D>(deserializer: D) -> Result<T, D::Error>
     where
         T: Deserialize<'de> + Default,
@@ -175,10 +173,6 @@ impl<const AT: u32> Since<AT> {
 pub(crate) struct SinceOr<const AT: u32, const DEFAULT: u64>;
 
 impl<const AT: u32, const DEFAULT: u64> SinceOr<AT, DEFAULT> {
-    /// Writes nothing below the level.
-    ///
-    /// # Errors
-    /// Those of the serializer.
     #[expect(
         clippy::trivially_copy_pass_by_ref,
         reason = "serde passes a reference"
@@ -194,10 +188,6 @@ impl<const AT: u32, const DEFAULT: u64> SinceOr<AT, DEFAULT> {
         }
     }
 
-    /// Returns `DEFAULT` below the level.
-    ///
-    /// # Errors
-    /// Those of the deserializer.
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
         if has(AT) {
             u64::deserialize(deserializer)
@@ -207,15 +197,11 @@ impl<const AT: u32, const DEFAULT: u64> SinceOr<AT, DEFAULT> {
     }
 }
 
-/// For a string that was required and never empty before level `AT`. `None` is stored as the empty
-/// string.
+/// A serde adapter for a non-empty string that became optional at level `AT`. `None` is stored as
+/// the empty string.
 pub(crate) struct TextSince<const AT: u32>;
 
 impl<const AT: u32> TextSince<AT> {
-    /// Writes `None` as the empty text.
-    ///
-    /// # Errors
-    /// Those of the serializer.
     #[expect(clippy::ref_option, reason = "serde passes a reference")]
     pub(crate) fn serialize<S: Serializer>(
         text: &Option<String>,
@@ -227,10 +213,6 @@ impl<const AT: u32> TextSince<AT> {
         text.as_deref().unwrap_or_default().serialize(serializer)
     }
 
-    /// Reads the empty text as `None`.
-    ///
-    /// # Errors
-    /// Those of the deserializer.
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<String>, D::Error> {
@@ -239,24 +221,17 @@ impl<const AT: u32> TextSince<AT> {
     }
 }
 
-/// For a field that itself holds a format level. Releases below that level cannot read the record,
-/// so they reject the data of a cluster that has reached it.
+/// A serde adapter for a field whose value is itself a format level. Releases below that level
+/// cannot read the record, so they reject the data of a cluster that has reached it.
 pub struct LevelNumber;
 
 impl LevelNumber {
-    /// Writes the number, and raises the level of the record to it.
-    ///
-    /// # Errors
-    /// Those of the serializer.
+    /// Serializes `level` and marks the record as requiring it.
     pub fn serialize<S: Serializer>(level: &u32, serializer: S) -> Result<S::Ok, S::Error> {
         needs(*level);
         level.serialize(serializer)
     }
 
-    /// Reads the number.
-    ///
-    /// # Errors
-    /// Those of the deserializer.
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
         u32::deserialize(deserializer)
     }
@@ -285,7 +260,6 @@ mod tests {
         max: u64,
     }
 
-    /// A record that contains a record with new members.
     #[derive(Serialize, Deserialize, PartialEq, Debug, Clone)]
     struct Around {
         inner: Vec<New>,

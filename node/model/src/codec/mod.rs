@@ -22,37 +22,35 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::cell::Cell;
 
-/// The first byte of each record that levels up to [`LAST_UNRECORDED_LEVEL`] can read. Later, a record
-/// begins with its level.
+/// The header byte for levels up to [`LAST_UNRECORDED_LEVEL`]. At higher levels, the header byte is
+/// the level itself.
 pub const VERSION: u8 = 2;
 const FIRST_NAMED_LEVEL: u32 = LAST_UNRECORDED_LEVEL + 1;
 
-/// How much of its buffer a thread keeps for the next record: enough for a large session.
+/// The largest encode buffer that a thread retains for reuse. It is big enough for a large session.
 const BUFFER_KEPT_BYTES: usize = 128 * 1024;
 
 thread_local! {
-    /// A record is encoded here and then copied, so it needs one allocation, of its exact size.
+    /// A scratch buffer. Records are encoded here and then copied, so each needs only one
+    /// allocation of the exact size.
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// The most bytes that decoding one value may claim.
+/// The memory limit for decoding a single value.
 pub(crate) const DECODE_MAX_BYTES: usize = 16 * 1024 * 1024;
 
-/// Why a record could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The record has no bytes.
     #[error("the record is empty")]
     Empty,
-    /// A newer release wrote the record, or it is damaged.
+    /// The record was written by a newer release, or is corrupt.
     #[error(
         "the record has format level {0}, and this release reads levels up to {NEWEST_LEVEL}; run the release that wrote it, or a later one"
     )]
     Level(u32),
-    /// The record is damaged, or holds another type.
+    /// The record is corrupt or has a different type.
     #[error("the record cannot be decoded: {0}")]
     Malformed(String),
-    /// The value ends before the record does.
     #[error("the record has {0} unexpected trailing bytes")]
     Trailing(usize),
 }
@@ -63,20 +61,20 @@ fn config() -> Config {
     bincode::config::standard().with_limit::<DECODE_MAX_BYTES>()
 }
 
-/// Encodes a value at the lowest level that can hold it. So a value without new members has the
-/// same bytes in every release.
+/// Encodes a value at the lowest format level that can represent it, so that a value that uses no
+/// new fields has the same bytes in every release.
 ///
 /// # Panics
-/// If the `Serialize` implementation of the value fails. No type that is encoded here does that.
+/// If the value's `Serialize` implementation fails, which doesn't happen for any persisted type.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     with_encoded(value, None, |bytes, _| bytes.to_vec())
 }
 
-/// Lends the bytes of [`encode`] to `take`, with the lowest format level whose releases can read them. If
-/// that level is `likely`, the value is encoded only once.
+/// Encodes a value like [`encode`], and calls `f` with the bytes and the format level that they
+/// require. A correct `level_hint` avoids encoding the value more than once.
 ///
 /// # Panics
-/// As [`encode`].
+/// See [`encode`].
 pub fn with_encoded<T: Serialize + ?Sized, R>(
     value: &T,
     likely: Option<u32>,
@@ -96,7 +94,7 @@ pub fn with_encoded<T: Serialize + ?Sized, R>(
 fn encode_at_lowest<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> u32 {
     let mut at = OLDEST_LEVEL;
     loop {
-        // A member that needs a level may be inside one that only this level shows.
+        // Raising the level can expose nested fields that require an even higher level.
         let needed = encode_at(at, value, bytes);
         if needed < FIRST_NAMED_LEVEL || needed <= at {
             return needed;
@@ -105,20 +103,21 @@ fn encode_at_lowest<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> u3
     }
 }
 
-/// The format level that an encoded record names. `None`: every release since
-/// [`LAST_UNRECORDED_LEVEL`] reads the record.
+/// Returns the format level in a record's header, or `None` if the record needs at most
+/// [`LAST_UNRECORDED_LEVEL`].
 #[must_use]
 pub fn named_level(record: &[u8]) -> Option<u32> {
     let first = u32::from(*record.first()?);
     (first >= FIRST_NAMED_LEVEL).then_some(first)
 }
 
-/// The lowest format level whose releases can read this value.
+/// Returns the lowest format level that can represent the value.
 pub fn level_of<T: Serialize + ?Sized>(value: &T) -> u32 {
     encode_at(NEWEST_LEVEL, value, &mut Vec::new())
 }
 
-/// Replaces `bytes` by the record. Returns the level that the value needs.
+/// Overwrites `bytes` with the record encoded at `level`. Returns the level that the value
+/// requires.
 fn encode_at<T: Serialize + ?Sized>(at: u32, value: &T, bytes: &mut Vec<u8>) -> u32 {
     let first = if at < FIRST_NAMED_LEVEL {
         VERSION
@@ -134,10 +133,7 @@ fn encode_at<T: Serialize + ?Sized>(at: u32, value: &T, bytes: &mut Vec<u8>) -> 
     needed
 }
 
-/// Decodes a value. The bytes must hold nothing else.
-///
-/// # Errors
-/// See [`DecodeError`].
+/// Decodes a record. Trailing bytes are an error.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let (first, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
     let level = match u32::from(*first) {

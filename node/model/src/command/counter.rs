@@ -5,12 +5,10 @@ use crate::domain::exact_integer;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
-/// Adds to a counter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AddToCounter {
-    /// How much.
     pub amount: i64,
-    /// The lifetime for a counter that has none, milliseconds.
+    /// The TTL to set if the counter doesn't have one yet.
     pub first_ttl_ms: Option<u64>,
     /// Whether a counter without a TTL restarts from 0.
     #[serde(with = "Since::<23>")]
@@ -25,20 +23,16 @@ tagged! {
         1 => NoInteger(()),
         /// The sum would overflow a 64-bit integer.
         2 => Overflow(()),
-        /// The value is not a hash.
         3 => NoHash(()) since 23,
         /// The hash field is not a 64-bit integer.
         4 => NoIntegerField(()) since 23,
-        /// The value would have the first number of bytes, which exceeds the second.
+        /// The updated value would be too large. Holds its size and the limit, in bytes.
         5 => TooLarge((u64, u64)) since 23,
     }
 }
 
 impl AddToCounter {
-    /// The sum of the amount and the number in a value. A missing value counts as 0.
-    ///
-    /// # Errors
-    /// See [`ValueFault`].
+    /// Parses `value` as an integer and adds `amount`. A missing value is treated as 0.
     pub fn sum(amount: i64, value: Option<&[u8]>) -> Result<i64, ValueFault> {
         let number = value.map_or(Some(0), exact_integer);
         let number = number.ok_or(ValueFault::NoInteger(()))?;

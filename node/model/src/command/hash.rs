@@ -9,19 +9,20 @@ tagged! {
     /// An update to a hash.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum HashUpdate {
-        /// Sets fields, and counts the new ones.
+        /// Sets fields and returns how many of them are new.
         1 => Set(Vec<(Blob, Blob)>),
-        /// Sets a field unless it exists, and counts it if it is new.
+        /// Sets a field unless it exists. Returns 1 if the field was set.
         2 => SetIfAbsent((Blob, Blob)),
         /// Adds to the integer in a field, and returns the sum.
         3 => Add((Blob, i64)),
-        /// Deletes fields, and counts those that existed.
+        /// Deletes fields and returns how many of them existed.
         4 => Delete(Vec<Blob>),
     }
 }
 
 impl HashUpdate {
-    /// Returns the updated value, or `None` if no field remains, and the command's result.
+    /// Applies the update to an encoded hash. Returns the new value (`None` if no fields remain)
+    /// and the command's integer result.
     ///
     /// # Errors
     /// If the old value is not a hash, or a field cannot be incremented.

@@ -3,20 +3,19 @@
 use crate::tagged;
 
 tagged! {
-    /// The lifetime that an application asks for.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum AskedLifetime {
-        /// None: the policy decides.
+        /// Use the default lifetime.
         1 => Any(()),
-        /// This many milliseconds.
+        /// Expire after this many milliseconds.
         2 => Ms(u64),
-        /// The expiry stays as it is.
+        /// Keep the current expiry.
         3 => Keep(()),
     }
 }
 
 impl AskedLifetime {
-    /// The milliseconds, if the application names some.
+    /// Returns the lifetime in milliseconds, if one was specified.
     #[must_use]
     pub fn ms(self) -> Option<u64> {
         match self {

@@ -9,62 +9,56 @@ use crate::domain::{
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
-/// Changes a plain value. The outcome is the number of [`PlainChange::applied_to`], in two's complement.
+/// Writes a non-session key. The outcome is the integer result of [`NonSessionChange::apply_to`],
+/// cast to `u64`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlainWrite {
-    /// The application name of the API key.
+    /// The application that the caller's API key belongs to.
     pub application: String,
-    /// The version of the application's fields by which the key is plain. `apply` refuses any but the
-    /// current one, with `VersionConflict`.
+    /// The version of the application's field settings that was used to classify the key. `apply`
+    /// returns `VersionConflict` if it is outdated.
     pub fields_version: LogIndex,
     /// The hash of the key.
     pub token: TokenHash,
-    /// The key, encrypted. Only a change that can create the value needs it.
+    /// Required only if the change can create the key.
     pub name: Option<SealedSecret>,
-    /// The number of the Redis database. It is only a label.
+    /// The Redis database number, which is only informational.
     pub database: u16,
-    /// What to do.
     pub change: PlainChange,
 }
 
 tagged! {
-    /// What a write does to a plain value.
+    /// An operation on a non-session key.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum PlainChange {
-        /// Stores a value.
         1 => Set(SetPlain),
-        /// Adds to a counter. A missing one counts as 0.
+        /// Increments a counter. A missing key is treated as 0.
         2 => Add(AddToCounter),
-        /// Gives the value a lifetime in milliseconds, or takes its lifetime away.
+        /// Sets the TTL in milliseconds, or removes it if `None`.
         3 => Expire(Option<u64>),
-        /// Deletes the value.
         4 => Delete(()),
-        /// Stores a value of an old store, unless an application has written the key.
+        /// Imports a value from another store, unless an application has already written the key.
         5 => Import((Blob, ImportOrigin)),
-        /// Deletes the value if it is imported, and no application has changed it.
+        /// Deletes the value if it was imported and has not been modified since.
         6 => DeleteImported(()),
-        /// Updates the fields of a hash.
         7 => UpdateHash(HashUpdate) since 23,
     }
 }
 
-/// Stores a plain value.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SetPlain {
-    /// The value.
     pub value: Blob,
-    /// Without one, the value never expires.
+    /// If unspecified, the value never expires.
     pub lifetime: AskedLifetime,
-    /// Whether the key must have a value, or must have none. `None`: either will do.
+    /// Requires the key to exist (`true`) or to be absent (`false`). `None` makes the write
+    /// unconditional.
     pub must_exist: Option<bool>,
 }
 
 impl PlainChange {
-    /// Returns the key's content after the change at `now`, and a number. For a counter, the number
-    /// is the new count. Otherwise it is 1 if the change was applied and 0 if not.
-    ///
-    /// # Errors
-    /// See [`ValueFault`].
+    /// Applies the change, and returns the key's new content and an integer result. Counter and
+    /// hash updates define their own result. For other changes, it is 1 if the change took effect
+    /// and 0 otherwise.
     pub fn applied_to(
         &self,
         old: Option<&PlainContent>,
@@ -115,40 +109,36 @@ impl PlainChange {
     }
 }
 
-/// Gives stored keys the kind that they have by the new patterns of their application. The outcome
-/// counts the keys.
+/// Converts keys between sessions and non-session keys after an application's key patterns change.
+/// The outcome is the number of converted keys.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MoveKeys {
-    /// The `client_id` of its sessions.
     pub application: String,
-    /// As [`PlainWrite::fields_version`].
+    /// See [`NonSessionWrite::fields_version`].
     pub fields_version: LogIndex,
-    /// What to do.
     pub step: MoveStep,
 }
 
 tagged! {
-    /// One step of [`MoveKeys`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum MoveStep {
-        /// The sessions with these start indexes become plain values.
+        /// Converts the sessions with these start indexes to non-session keys.
         1 => ToPlain(Vec<LogIndex>),
-        /// A plain value becomes a session.
+        /// Converts a non-session key to a session.
         2 => ToSession(MovedValue),
-        /// All keys have their kind.
+        /// All keys have been converted.
         3 => Done(()),
     }
 }
 
-/// A plain value that becomes a session.
+/// A non-session key to convert to a session.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MovedValue {
-    /// The hash of its key.
+    /// The hash of the key.
     pub token: TokenHash,
-    /// The id of the session.
     pub session_id: SessionId,
-    /// The user that the node has found in the value.
+    /// The user ID extracted from the value.
     pub user_id: Option<String>,
-    /// Whether the node could not tell the user.
+    /// Whether the user could not be determined from the value.
     pub is_unreadable: bool,
 }

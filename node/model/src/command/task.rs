@@ -12,10 +12,9 @@ macro_rules! tasks {
         }
 
         impl PeriodicTask {
-            /// All tasks.
             pub const ALL: &[Self] = &[$( Self::$variant ),+];
 
-            /// Its name in the setting `node.disabled_tasks`.
+            /// Returns the task's name in the `node.disabled_tasks` setting.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $( Self::$variant => $name ),+ }
@@ -27,37 +26,31 @@ macro_rules! tasks {
 tasks! {
     /// Records when sessions were last seen.
     Touch "touch",
-    /// Records when API keys were last used.
     NoteApiKeys "note_api_keys",
-    /// Records the successes and failures of providers.
     NoteProviders "note_providers",
-    /// Writes the audit log.
     Audit "audit",
-    /// Writes the endings of expired sessions.
+    /// Marks expired sessions as ended.
     Expire "expire",
-    /// Writes the endings after a wide revocation.
+    /// Marks the sessions covered by a bulk revocation as ended.
     FinalizeEndings "finalize_endings",
-    /// Deletes old records.
     DeleteExpired "delete_expired",
-    /// Finishes large logouts of providers.
+    /// Finishes provider logouts that span several log entries.
     ContinueLogouts "continue_logouts",
-    /// Reads the stored sessions again.
     Reindex "walk",
-    /// Sends the messages of webhooks.
     SendWebhooks "send_webhooks",
     /// Rotates the signing key on schedule.
     RotateSigningKeys "rotate_signing_keys",
-    /// Retires old signing keys.
     RetireSigningKeys "retire_signing_keys",
     /// Deletes private keys that have stopped signing.
     DeletePrivateKeys "delete_private_keys",
     /// Raises the format level after an upgrade.
     RaiseLevel "raise_level",
-    /// Begins to bound the bytes of the sessions.
+    /// Enables the limit on the total size of all sessions.
     BoundSessionBytes "bound_session_bytes",
-    /// Gives each kind of call its share of the audit log.
+    /// Enables a separate audit log quota for each kind of API call.
     ShareAuditLog "share_audit_log",
-    /// Records the time in an idle cluster: once a day, or as often as a far leader needs an entry.
+    /// Writes the current time to the log of an idle cluster. Runs once a day, or more often if a
+    /// distant leader needs log entries.
     RecordTime "record_time",
 }
 
@@ -68,22 +61,19 @@ pub struct DisabledTasks(u32);
 const _: () = assert!(PeriodicTask::ALL.len() <= u32::BITS as usize);
 
 impl DisabledTasks {
-    /// All tasks run.
     pub const NONE: Self = Self(0);
 
-    /// Disables these tasks.
     #[must_use]
     pub fn new(tasks: &[PeriodicTask]) -> Self {
         Self(tasks.iter().fold(0, |set, task| set | 1 << *task as u32))
     }
 
-    /// Whether the task is disabled.
     #[must_use]
     pub fn contains(self, task: PeriodicTask) -> bool {
         self.0 & 1 << task as u32 != 0
     }
 
-    /// A warning for the operator; `None` if all tasks run.
+    /// Returns a warning for the operator if any tasks are disabled.
     #[must_use]
     pub fn warning(self) -> Option<String> {
         (self != Self::NONE).then(|| {

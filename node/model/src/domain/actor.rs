@@ -3,18 +3,18 @@
 use super::{LogIndex, SessionId};
 use serde::{Deserialize, Serialize};
 
-/// The longest lifetime of such a session, milliseconds.
+/// The maximum lifetime of an impersonation session.
 pub const ACTING_MS_MAX: u64 = 3_600_000;
 
-/// Who acts in a session, and why.
+/// The user who is impersonating a session's owner.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Actor {
-    /// The start index of the actor's own session. The acting session ends with it.
+    /// The start index of the actor's own session. When that session ends, so does the
+    /// impersonation.
     pub rev: LogIndex,
-    /// The id of the actor's own session.
+    /// The ID of the actor's own session.
     pub session_id: SessionId,
-    /// The user who acts.
     pub user_id: String,
-    /// Why, for example the number of a ticket.
+    /// The justification, such as a support ticket number.
     pub reason: String,
 }

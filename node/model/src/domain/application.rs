@@ -6,29 +6,27 @@
 use super::{LogIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// An application that an operator has added.
+/// An application registered by an operator.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Application {
-    /// The log index of the entry that added it.
+    /// The index of the log entry that registered the application.
     pub index: LogIndex,
-    /// The `client_id` of its sessions.
+    /// Also the `client_id` of the application's sessions.
     pub name: String,
-    /// `aud` of its JWTs. No other application has it.
+    /// The `aud` claim of the application's JWTs. It is unique among applications.
     pub audience: String,
-    /// Whose user ids it has.
+    /// The namespace of the application's user IDs.
     pub users: UserGroup,
-    /// When it was added.
     pub created_at: Timestamp,
-    /// The name of the API key that added it.
+    /// The name of the API key that registered the application.
     pub created_by: String,
 }
 
-/// The applications in which one user id means one person. The number is the index of the first of
-/// these applications.
+/// A set of applications that share user IDs, identified by the log index of the first application.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UserGroup(pub LogIndex);
 
 impl UserGroup {
-    /// The users of all sessions that belong to no added application.
+    /// The group for sessions that belong to no registered application.
     pub const COMMON: Self = Self(0);
 }

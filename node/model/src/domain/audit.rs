@@ -10,11 +10,11 @@ use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
-/// The longest text in an entry, bytes. A longer one is cut, and ends with an ellipsis.
+/// The maximum length of a string in an entry. Longer strings are truncated with an ellipsis.
 pub(crate) const AUDIT_TEXT_MAX_BYTES: usize = 320;
 const CUT: char = '…';
 
-/// The SHA-256 of an entry of the audit log.
+/// The SHA-256 hash of an audit log entry.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Deserialize, Serialize)]
 pub struct AuditHash(pub [u8; 32]);
 
@@ -30,56 +30,55 @@ impl fmt::Debug for AuditHash {
     }
 }
 
-/// A call, as the node that answered it reports it. It contains no credential and no body.
+/// An API call, as reported by the node that handled it. It never contains credentials or the
+/// request body.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// When the call was answered. A record of several calls has the time of the last one.
+    /// When the response was sent. For merged calls, this is the time of the last one.
     pub at: Timestamp,
-    /// The name of the API key; `-` if the caller sent no known key.
+    /// The name of the API key, or `-` if the key was missing or unknown.
     pub key_name: String,
-    /// The id of the API key. The root key has none.
+    /// The ID of the API key. The root key has no ID.
     pub key_id: Option<ApiKeyId>,
-    /// The address of the client, without its port.
+    /// The client's IP address.
     pub client: String,
-    /// The HTTP method.
     pub method: String,
-    /// The path. A parameter whose value is not a known kind of id stays in braces.
+    /// The request path. A parameter stays a `{placeholder}` unless its value is a recognized ID.
     pub path: String,
-    /// What the call selected, besides the path.
+    /// The target of the call, if the path doesn't identify it.
     pub target: Option<String>,
-    /// The reason that the caller gave.
     pub reason: Option<String>,
-    /// The id of the request. A record of several calls has the id of the last one.
+    /// For merged calls, this is the ID of the last request.
     pub request_id: String,
     /// The HTTP status of the response.
     pub status: u16,
-    /// The error code of the response.
     pub code: Option<String>,
-    /// How many equal calls the record stands for.
+    /// The number of identical calls merged into this record.
     pub count: u64,
 }
 
-/// The kinds of calls that share the audit log.
+/// A category of API calls. Each category has its own audit log quota.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AuditKind {
-    /// A change by an admin. This includes ending the sessions of all users or of an application.
+    /// An administrative change. This includes revoking all sessions in the cluster or in an
+    /// application.
     Change,
     /// A revocation of one session, or of all sessions of one user.
     Revocation,
     /// A read by an admin.
     Read,
-    /// A call that was refused because of its API key or its scopes.
+    /// A call that was rejected because of its API key or scopes.
     Refusal,
 }
 
-/// The code of the record about a login under the key of a revoked one.
+/// The audit code for a login that reuses the key of a revoked session.
 pub const LOGIN_RETURNED: &str = "login_returned";
 
-/// How many kinds there are.
 pub const AUDIT_KINDS: usize = 4;
 
 impl AuditRecord {
-    /// The kind of the call. `apply` uses it, so it must not change for an existing record.
+    /// Classifies the call. `apply` depends on the result, so it must never change for existing
+    /// records.
     #[must_use]
     pub fn kind(&self) -> AuditKind {
         let is_wide = self.target.as_deref().is_some_and(|target| {
@@ -137,21 +136,18 @@ fn bounded(mut text: String) -> String {
     text
 }
 
-/// An entry of the audit log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// Its place in the chain. The first entry has 1.
+    /// The position in the chain, starting at 1.
     pub index: u64,
-    /// The hash of the entry before it; zeros for the first entry.
+    /// The hash of the previous entry, or all zeros for the first entry.
     pub previous: AuditHash,
-    /// The hash of this entry.
     pub hash: AuditHash,
-    /// The call.
     pub record: AuditRecord,
 }
 
 impl AuditEntry {
-    /// Appends a record to a chain that ends with the entry `index` and its hash.
+    /// Creates the entry that follows the one with the given index and hash.
     #[must_use]
     pub fn after(index: u64, previous: AuditHash, record: AuditRecord) -> Self {
         let mut entry = Self {
@@ -164,10 +160,7 @@ impl AuditEntry {
         entry
     }
 
-    /// The JSON whose SHA-256 is the entry's hash.
-    ///
-    /// # Panics
-    /// Never, because strings and numbers always serialize.
+    /// Returns the JSON from which the entry's hash is computed.
     #[must_use]
     pub fn text(&self) -> String {
         let Self {
@@ -197,10 +190,6 @@ impl AuditEntry {
 }
 
 impl AuditHash {
-    /// The SHA-256 of a string.
-    ///
-    /// # Panics
-    /// Never, because a SHA-256 digest is always 32 bytes.
     #[must_use]
     pub fn from_text(text: &str) -> Self {
         Self(
@@ -212,7 +201,7 @@ impl AuditHash {
     }
 }
 
-/// The members that are hashed. They must stay in the order of their names.
+/// The hashed fields of an entry. They must stay in alphabetical order.
 #[derive(Serialize)]
 struct HashedEntry<'a> {
     #[serde(serialize_with = "shown")]
@@ -269,7 +258,7 @@ mod tests {
         }
     }
 
-    /// `sha256sum` gives the same hash for this text.
+    /// The expected hash can be reproduced with `sha256sum`.
     #[test]
     fn entry_is_hashed_as_sorted_json() {
         let entry = AuditEntry::after(0, AuditHash::default(), record());

@@ -1,29 +1,27 @@
 //! Detects a disk that was restored from an older copy, such as a virtual machine snapshot (G1).
 //!
-//! Such a disk has lost votes and log entries that it had acknowledged. The other members recognize
-//! it in one of two ways: the disk lacks the last start that they remember, or its log ends before
-//! an entry that it had acknowledged.
+//! Such a disk has lost votes and log entries that it had acknowledged. The other members detect
+//! the rollback in one of two ways: the disk has no record of the last node startup that they saw,
+//! or its log ends before an entry that it had acknowledged.
 
 use super::{LogIndex, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many of its last starts a disk remembers.
 const STARTS_KEPT: usize = 64;
 
-/// The starts of a node with the same disk.
+/// The history of node startups on one disk.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Starts {
-    /// How many there were.
     pub count: u64,
-    /// A random number for each of the last 64, the latest last.
+    /// A random nonce for each of the last 64 startups, oldest first.
     pub recent: Vec<u64>,
-    /// The last start after which the node was up to date with its cluster; 0 if it never was.
+    /// The last startup after which the node caught up with its cluster, or 0 if it never did.
     pub served: u64,
 }
 
 impl Starts {
-    /// Records a start. `number` is random.
+    /// Records a startup, identified by a random nonce.
     pub fn begin(&mut self, number: u64) {
         self.count += 1;
         self.recent.push(number);
@@ -31,41 +29,37 @@ impl Starts {
         self.recent.drain(..surplus);
     }
 
-    /// The random number of a start, counted from 1. `None` if the disk never saw it, or has
-    /// forgotten it.
+    /// Returns the nonce of the given startup (1-based), or `None` if it never happened on this
+    /// disk or has been pruned.
     fn number(&self, start: u64) -> Option<u64> {
         let later = usize::try_from(self.count.checked_sub(start)?).ok()?;
         self.recent.iter().rev().nth(later).copied()
     }
 
-    /// Whether the disk has seen this start. A start that is too old to be remembered counts as
-    /// seen.
+    /// Returns whether the history includes this startup. Pruned startups are assumed to match.
     fn contains(&self, start: u64, number: u64) -> bool {
         self.number(start)
             .map_or(start <= self.count, |own| own == number)
     }
 }
 
-/// What a node reports about its disk.
+/// The state of a disk, as reported by its node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DiskFacts {
-    /// The starts with this disk.
     pub starts: Starts,
-    /// The last entry of its log.
     pub last: LogIndex,
 }
 
-/// What the other members remember about the disk of a member.
+/// The state of a member's disk, as last seen by the other members.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct KnownDisk {
-    /// The starts that they have seen.
     pub starts: Starts,
-    /// The last committed entry that the disk has acknowledged, as far as they know.
+    /// The last committed entry that the disk is known to have acknowledged.
     pub acknowledged: LogIndex,
 }
 
 impl KnownDisk {
-    /// Whether a disk with these facts was restored from an older copy.
+    /// Returns whether `disk` is older than this known state, which means that it was rolled back.
     #[must_use]
     pub fn is_ahead_of(&self, facts: &DiskFacts) -> bool {
         let last = self.starts.recent.last();
@@ -73,8 +67,8 @@ impl KnownDisk {
             || last.is_some_and(|last| !facts.starts.contains(self.starts.count, *last))
     }
 
-    /// Whether a cluster has used the disk after it was put back. Then the node has served after a
-    /// start that this member does not know.
+    /// Returns whether a cluster has run on `disk` since its rollback, meaning that its node served
+    /// requests after a startup that is missing from the known history.
     fn was_left_by(&self, facts: &DiskFacts) -> bool {
         let served = facts.starts.served;
         facts
@@ -84,37 +78,36 @@ impl KnownDisk {
     }
 }
 
-/// Whether a node may work with a member.
+/// The result of checking a peer's disk for a rollback.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DiskVerdict {
-    /// The member's disk has everything that this node remembers of it.
+    /// The peer's disk is consistent with its last known state.
     Sound,
-    /// The disks of a majority were put back, and no cluster has used them since. So the whole
-    /// cluster was restored. The nodes go on together, and the newest disk has the log that counts.
+    /// A majority of the disks were rolled back and have not been used since, so the whole cluster
+    /// was restored. The nodes continue with the log of the newest disk.
     RestoredTogether,
-    /// The member's disk was restored from an older copy, but the disks of a majority were not.
+    /// The peer's disk was rolled back, but a majority of the disks were not.
     WentBack,
-    /// The member's disk was restored from an older copy. This node must hear from these voters
-    /// before it can decide.
+    /// The peer's disk was rolled back, and this node needs reports from the listed voters before
+    /// it can decide.
     Undecided(Vec<NodeId>),
-    /// The disks of a majority were put back, and their cluster went on without this node.
+    /// A majority of the disks were rolled back, and that cluster continued without this node.
     LeftBehind,
 }
 
-/// What a node knows about the disks of the members.
+/// Tracks the state of each member's disk.
 #[derive(Clone, Default, Debug)]
 pub struct DiskMemory {
-    /// What this node remembers about the members' disks. It includes what earlier processes
-    /// stored.
+    /// The last known state of each disk. This is persisted across restarts.
     pub known: BTreeMap<NodeId, KnownDisk>,
-    /// What each node has reported about its disk since this process started.
+    /// The latest report from each peer since this process started.
     heard: BTreeMap<NodeId, HeardDisk>,
-    /// The members that remember a later state of this node's disk.
+    /// The members that have seen a newer state of this node's disk.
     accusers: BTreeSet<NodeId>,
 }
 
-/// What a member reported in its last handshake, compared with what this node remembered at that
-/// moment. The comparison is stored, because the remembered facts change later.
+/// A peer's report from its last handshake, compared with the state known at that time. The result
+/// is stored because the known state changes later.
 #[derive(Clone, Debug)]
 struct HeardDisk {
     starts: Starts,
@@ -123,7 +116,6 @@ struct HeardDisk {
 }
 
 impl DiskMemory {
-    /// Creates a memory from what an earlier process stored.
     #[must_use]
     pub fn new(known: BTreeMap<NodeId, KnownDisk>) -> Self {
         Self {
@@ -132,8 +124,8 @@ impl DiskMemory {
         }
     }
 
-    /// Records what a node reports about its own disk (`theirs`), and what it remembers about this
-    /// node's disk (`mine`). `own` has the facts of this node's disk.
+    /// Records a peer's handshake report. `peer_view` is the state of this node's disk as the peer
+    /// last saw it.
     pub fn hear(
         &mut self,
         from: NodeId,
@@ -151,30 +143,30 @@ impl DiskMemory {
             was_left: known.is_some_and(|known| known.was_left_by(theirs)),
         };
         self.heard.insert(from, heard);
-        // The other member accuses this disk. The accusation holds until this node has the state of
-        // a leader, even if the other member forgets it earlier because both go on together. There
-        // is no accusation if a cluster has used this disk since: then the other member was left
-        // behind.
+        // Check whether the peer has evidence that this node's disk was rolled back. The evidence
+        // stands until this node catches up with a leader, even if the peer discards it after a
+        // cluster restore. It doesn't apply if a cluster has run on this disk since, because then
+        // the peer is the one that was left behind.
         if mine.is_some_and(|known| known.is_ahead_of(own) && !known.was_left_by(own)) {
             self.accusers.insert(from);
         }
     }
 
-    /// Whether another member remembers a later state of this node's disk. Such a node must not
-    /// lead.
+    /// Returns whether another member has seen a newer state of this node's disk. If so, this node
+    /// must not become leader.
     #[must_use]
     pub fn went_back(&self) -> bool {
         !self.accusers.is_empty()
     }
 
-    /// The members that remember a later state of this node's disk.
+    /// Returns the members that have seen a newer state of this node's disk.
     pub fn accusers(&self) -> impl Iterator<Item = NodeId> {
         self.accusers.iter().copied()
     }
 
-    /// Decides whether the node `me` may work with `peer`, and remembers the disks that it accepts.
-    /// `silent` holds the voters whose release does not report about disks. Their disks count as
-    /// sound.
+    /// Decides whether this node may work with `peer`, and records the state of the disks that it
+    /// accepts. `legacy_voters` run a release without disk reports, so their disks are assumed to
+    /// be consistent.
     pub fn evaluate(
         &mut self,
         peer: NodeId,
@@ -254,8 +246,8 @@ impl DiskMemory {
         }
     }
 
-    /// What the leader `me` sends to the other members. `acknowledged` has the last committed entry
-    /// that each member has acknowledged.
+    /// Updates and returns the disk states that the leader sends to the other members.
+    /// `acknowledged` maps each member to the last committed entry that it acknowledged.
     pub fn tell(
         &mut self,
         me: NodeId,
@@ -271,8 +263,8 @@ impl DiskMemory {
         self.known.clone()
     }
 
-    /// Takes over what the leader remembers. This node has the leader's state, so an earlier state
-    /// of its disk does not matter.
+    /// Adopts the leader's view of the disks. This node has caught up with the leader, so an
+    /// earlier rollback of its own disk no longer matters.
     pub fn learn(&mut self, reported: BTreeMap<NodeId, KnownDisk>) {
         self.known.extend(reported);
         self.accusers.clear();
@@ -303,7 +295,7 @@ mod tests {
 
     const VOTERS: &[NodeId] = &[1, 2, 3];
 
-    /// Node 3 with this memory, after it has heard these nodes.
+    /// Creates a tracker that knows the given disks and has received the given reports.
     fn hearing(memory: &[(NodeId, KnownDisk)], heard: &[(NodeId, DiskFacts)]) -> DiskMemory {
         let mut node = DiskMemory::new(memory.iter().cloned().collect());
         heard

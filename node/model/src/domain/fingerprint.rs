@@ -5,7 +5,7 @@ use super::basic::ids::public_id;
 use super::{ApiKey, Session};
 use aws_lc_rs::digest::{SHA256, digest};
 
-/// The first 16 bytes of a SHA-256 over a credential and what it grants.
+/// The SHA-256 hash of a credential and its claims, truncated to 16 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fingerprint(pub [u8; 16]);
 
@@ -16,13 +16,13 @@ public_id!(
 );
 
 impl Fingerprint {
-    /// Changes when the session gets another token or other claims.
+    /// Computes a fingerprint that changes with the session's token or claims.
     #[must_use]
     pub fn of_session(session: &Session) -> Self {
         Self::from_bytes(&[&session.token.0[..], session.claims.as_bytes()].concat())
     }
 
-    /// Changes when the API key gets another secret.
+    /// Computes a fingerprint that changes with the API key's secret.
     #[must_use]
     pub fn of_api_key(key: &ApiKey) -> Self {
         Self::from_bytes(&key.hash.0)

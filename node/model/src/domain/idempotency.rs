@@ -4,13 +4,13 @@
 use super::SealedSecret;
 use serde::{Deserialize, Serialize};
 
-/// Identifies a write that the caller may send again.
+/// Identifies a write that the caller may retry.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Idempotency {
-    /// SHA-256 over API key, method, path and `Idempotency-Key`. It identifies the write.
+    /// The SHA-256 hash of the API key, method, path, and `Idempotency-Key`.
     pub scope: [u8; 32],
-    /// SHA-256 over the request body. A retry with another body is refused.
+    /// The SHA-256 hash of the request body. A retry with a different body is rejected.
     pub body: [u8; 32],
-    /// The secret that the response shows once. A retry gets it again.
+    /// The secret in the original response, stored so that a retry can return it too.
     pub sealed: Option<SealedSecret>,
 }

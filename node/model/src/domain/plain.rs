@@ -6,21 +6,21 @@ use super::{Blob, ImportOrigin, Timestamp, TokenHash};
 use aws_lc_rs::digest::{Context, SHA512_256};
 use serde::{Deserialize, Serialize};
 
-/// The bytes that the plain values of an application may have, unless an operator sets another quota.
+/// The default limit on the total size of an application's non-session values.
 pub const PLAIN_QUOTA_DEFAULT_BYTES: u64 = 64 << 20;
 
 /// The patterns that define an application's non-session keys.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct PlainKeys {
-    /// A key that matches one of these is plain.
+    /// A key that matches any of these patterns is a non-session key.
     pub patterns: Vec<String>,
-    /// A key that matches one of these is a session all the same, unless its pattern lies inside the
-    /// exception, as `a:b:c:*` does inside `a:b:*`.
+    /// A key that matches an exception is still a session, unless it also matches a more specific
+    /// pattern. For example, the pattern `a:b:c:*` overrides the exception `a:b:*`.
     pub exceptions: Vec<String>,
 }
 
 impl PlainKeys {
-    /// Whether the key is plain.
+    /// Returns whether `key` is a non-session key.
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         let matches = |pattern: &String, text: &[u8]| matches_pattern(pattern.as_bytes(), text);
@@ -34,22 +34,17 @@ impl PlainKeys {
     }
 }
 
-/// What a plain key holds.
+/// The value and metadata of a non-session key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PlainContent {
-    /// The value.
     pub value: Blob,
-    /// `None`: never.
     pub expires_at: Option<Timestamp>,
-    /// Where it comes from, if it is imported and no application has changed it.
+    /// Set if the value was imported and has not been modified since.
     pub origin: Option<ImportOrigin>,
 }
 
-/// Names a plain key of an application among all keys. `token` is the hash of the key. Tokens have
-/// another hash function, so no session has this name.
-///
-/// # Panics
-/// Never.
+/// Derives a cluster-wide identifier for a non-session key from its application and key hash.
+/// Session tokens use a different hash function, so the result cannot collide with a session.
 #[must_use]
 pub fn plain_slot(application: &str, token: &TokenHash) -> TokenHash {
     let mut hash = Context::new(&SHA512_256);

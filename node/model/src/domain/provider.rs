@@ -1,6 +1,6 @@
 //! Identity providers: an OpenID provider logs a user in and later reports the logout.
 //!
-//! A logout matches a [`Link`] by [`Subject`]. The two are ordered by the provider's own
+//! A logout matches a [`ProviderLink`] by [`Subject`]. The two are ordered by the provider's own
 //! timestamps, so a replayed logout does not revoke a later login, and a logout does revoke an
 //! earlier login that reaches Curfew after it.
 
@@ -9,32 +9,30 @@ use crate::codec::Since;
 use aws_lc_rs::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-/// How far the clock of a provider may differ from cluster time, milliseconds.
+/// The allowed skew between a provider's clock and cluster time.
 pub const PROVIDER_LEEWAY_MS: u64 = 60_000;
-/// The oldest ID token that starts a session over HTTP, milliseconds. The cluster remembers each
-/// logout that can cover such a token.
+/// The maximum age of an ID token that can start a session over HTTP. The cluster retains every
+/// logout that could apply to such a token.
 pub const ID_TOKEN_AGE_MAX_MS: u64 = 3_600_000;
 
-/// One client of an OpenID provider, whose logins are sessions of one application.
+/// A client registration at an OpenID provider. Its logins belong to one application.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Provider {
-    /// The name in its URLs.
+    /// Identifies the provider in URLs.
     pub name: String,
-    /// `iss` of its tokens.
+    /// The `iss` claim of the provider's tokens.
     pub issuer: String,
-    /// `aud` of its tokens.
+    /// The `aud` claim of the provider's tokens.
     pub client_id: String,
-    /// The `client_id` of the sessions.
     pub application: String,
-    /// Whether `sub` is the user id in the application.
+    /// Whether the `sub` claim is the application's user ID.
     pub sub_is_user: bool,
-    /// Where stored values have the ID token, besides the usual places.
+    /// Additional paths at which to look for the ID token in session data.
     pub id_token_fields: Vec<String>,
-    /// Its stream of Shared Signals, if it has one.
+    /// The provider's Shared Signals stream, if any.
     pub signals: Option<SignalStream>,
-    /// The name of the API key that added it.
+    /// The name of the API key that added the provider.
     pub created_by: String,
-    /// The URLs that an operator has named.
     #[serde(with = "Since::<22>")]
     pub urls: ProviderUrls,
     /// The maximum lifetime of a linked session, measured from its start.
@@ -42,65 +40,65 @@ pub struct Provider {
     pub max_session_lifetime_ms: Option<u64>,
 }
 
-/// The URLs between a provider and the cluster, where they are not the usual ones.
+/// Overrides for the URLs that a provider and the cluster use to reach each other.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub struct ProviderUrls {
-    /// Where the nodes read its metadata. Usually that is below its issuer.
+    /// The provider's metadata URL. By default, it is derived from the issuer.
     pub metadata: Option<String>,
-    /// Where they read its keys. Usually the metadata says that.
+    /// The provider's JWKS URL. By default, it is read from the metadata.
     pub keys: Option<String>,
-    /// Where it reaches the cluster. Usually that is the cluster's issuer.
+    /// The URL at which the provider reaches the cluster. Defaults to the cluster's issuer.
     pub cluster: Option<String>,
 }
 
-/// What a stream of signals has last said about itself.
+/// The last reported status of a Shared Signals stream.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct StreamStatus {
-    /// `iat` of that token.
+    /// The `iat` claim of the token that reported the status.
     pub issued_at: Timestamp,
     /// Whether the provider has paused or disabled the stream.
     pub is_stopped: bool,
 }
 
-/// What the Security Event Tokens of a provider have.
+/// The configuration of a provider's Shared Signals stream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SignalStream {
-    /// `iss`.
+    /// The expected `iss` claim of Security Event Tokens.
     pub issuer: String,
-    /// `aud`.
+    /// The expected `aud` claim of Security Event Tokens.
     pub audience: String,
-    /// Whether the provider also sends logout tokens. A signal then does not show that these arrive.
+    /// Whether the provider also sends back-channel logout tokens. Receiving a signal doesn't prove
+    /// that those tokens are being delivered.
     #[serde(with = "Since::<22>")]
     pub has_back_channel: bool,
 }
 
-/// The hash of a user or a session at a provider.
+/// A hash that identifies a client, user, or session at a provider.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Subject(pub [u8; 16]);
 
-/// Ties a session to a login at a provider.
+/// Associates a session with a login at an identity provider.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Link {
-    /// [`Provider::client`].
+    /// See [`Provider::client_subject`].
     pub client: Subject,
-    /// Stands for `sub`.
+    /// Derived from the `sub` claim.
     pub user: Subject,
-    /// Stands for `sid`, or else for all logins of the user that have none.
+    /// Derived from the `sid` claim. All of a user's logins without a `sid` share one value.
     pub session: Subject,
-    /// Whether the ID token had a `sid`.
     pub has_sid: bool,
-    /// `iat` of the ID token.
+    /// The `iat` claim of the ID token.
     pub issued_at: Timestamp,
 }
 
 impl Link {
-    /// The subjects whose logout ends the session.
+    /// Returns the subjects whose logout revokes the session.
     #[must_use]
     pub fn subjects(&self) -> [Subject; 2] {
         [self.user, self.session]
     }
 
-    /// The link of a session that had `old`, after a write whose value has `new`.
+    /// Combines a session's existing link with the link found in newly written data.
     #[must_use]
     pub fn after_write(old: Option<Self>, new: Option<Self>) -> Option<Self> {
         old.zip(new)
@@ -109,8 +107,9 @@ impl Link {
             .or(new)
     }
 
-    /// The link after the application has stored another ID token. A renewed token must not hide the
-    /// login from a logout that is on its way, so it keeps the earliest time. It may lack the `sid`.
+    /// Returns the link to use after the application stores another ID token. If the token belongs
+    /// to the same login, the earliest `iat` is kept so that a logout in transit still applies. A
+    /// refreshed token may omit `sid`.
     #[must_use]
     pub fn replaced_by(self, new: Self) -> Self {
         if new.user != self.user || new.has_sid && new.session != self.session {
@@ -124,14 +123,14 @@ impl Link {
 }
 
 impl Provider {
-    /// Stands for the issuer, the client id and the application. So links outlast a provider that an
-    /// operator removes and adds again.
+    /// Returns a hash of the issuer, client ID, and application. Links use this hash so that they
+    /// stay valid if the provider is removed and added again.
     #[must_use]
     pub fn client(&self) -> Subject {
         self.subject("client", "")
     }
 
-    /// The link for the claims of an ID token.
+    /// Builds a link from the claims of an ID token.
     #[must_use]
     pub fn link(&self, sub: &str, sid: Option<&str>, issued_at: Timestamp) -> Link {
         Link {
@@ -142,13 +141,13 @@ impl Provider {
                 None => self.subject("no sid", sub),
             },
             has_sid: sid.is_some(),
-            // Logout tokens have whole seconds.
+            // Logout token timestamps have a resolution of one second.
             issued_at: Timestamp(issued_at.unix_seconds() * 1000),
         }
     }
 
-    /// What a logout ends. One with a `sid` also ends the logins of `sub` that have no `sid`: any of
-    /// them may be the one that is meant.
+    /// Returns the subjects that a logout covers. A logout with a `sid` also covers the user's
+    /// logins without a `sid`, because it could refer to any of them.
     #[must_use]
     pub fn logged_out(&self, sub: Option<&str>, sid: Option<&str>) -> Vec<Subject> {
         let of_user = if sid.is_some() { "no sid" } else { "sub" };
@@ -157,7 +156,6 @@ impl Provider {
         session.into_iter().chain(user).collect()
     }
 
-    /// Stands for a `sid`.
     #[must_use]
     pub fn session(&self, sid: &str) -> Subject {
         self.subject("sid", sid)
@@ -179,47 +177,44 @@ impl Provider {
 pub struct ProviderLogout {
     /// The index of the entry that added the provider.
     pub provider: LogIndex,
-    /// What it ends.
     pub subjects: Vec<Subject>,
-    /// It ends the links up to this time of the provider.
+    /// The logout applies to logins up to this time, as measured by the provider's clock.
     pub issued_at: Timestamp,
-    /// The sessions without a link that it ends too.
+    /// Sessions to revoke even though they have no provider link.
     pub unlinked: Option<UnlinkedSessions>,
-    /// The reason in the records of the sessions.
+    /// The reason to store in the revoked sessions.
     pub reason: String,
-    /// The subject for its `sid`. Some providers date a logout back. So it also ends the logins of this
-    /// subject that are linked already, and younger by at most [`PROVIDER_LEEWAY_MS`].
+    /// The subject for the logout's `sid` claim. Some providers backdate logouts, so already linked
+    /// logins with this subject are also revoked if they are up to [`PROVIDER_LEEWAY_MS`] newer
+    /// than the logout.
     #[serde(with = "Since::<22>")]
     pub sid: Option<Subject>,
-    /// Whether a signal has reported it, and no logout token.
+    /// Whether the logout came from a Shared Signals event rather than a logout token.
     #[serde(with = "Since::<22>")]
     pub is_signal: bool,
 }
 
-/// The sessions of a user that have no link.
+/// Selects a user's sessions that have no provider link.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UnlinkedSessions {
-    /// Their `client_id`.
     pub application: String,
-    /// Their user.
     pub user_id: String,
-    /// Only those that have started up to this time.
+    /// Matches only sessions that started at or before this time.
     pub started_by: Timestamp,
 }
 
-/// When the exchange with a provider or the receiver of a webhook last worked, and last failed.
+/// The most recent success and failure in communicating with a provider or webhook receiver.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Attempts {
-    /// The last success.
     pub succeeded_at: Option<Timestamp>,
-    /// The last failure, with its cause.
+    /// The time and error message of the last failure.
     pub failed: Option<(Timestamp, String)>,
-    /// Whether the failure is the later one.
+    /// Whether the most recent attempt failed.
     pub is_failing: bool,
 }
 
 impl Attempts {
-    /// Records a success, or with `error` a failure.
+    /// Records a failure if `error` is set, and a success otherwise.
     pub fn note(&mut self, at: Timestamp, error: Option<String>) {
         self.is_failing = error.is_some();
         match error {

@@ -9,58 +9,53 @@ use serde::{Deserialize, Serialize};
 /// The receipt of a revocation with `confirm=everywhere`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The cluster that made the revocation. A cluster that is restored from a backup has another
-    /// id, and the receipt keeps its position.
+    /// The cluster that performed the revocation. It is stored so that the receipt's position
+    /// survives a restore, which changes the cluster ID.
     pub cluster: ClusterId,
     /// The index of the revocation's last entry.
     pub index: LogIndex,
-    /// The index of its first entry. Only a revocation that lists its sessions has several.
+    /// The index of the revocation's first entry. Only a revocation that lists its sessions can
+    /// span several entries.
     pub first_index: LogIndex,
-    /// When the revocation was made, by cluster time.
+    /// The cluster time of the revocation.
     pub at: Timestamp,
     /// The node that waited for the confirmation.
     pub node_id: NodeId,
-    /// Whether the call came on the `admin` listener. Each listener has its own share of receipts.
+    /// Whether the request arrived on the `admin` listener. Each listener has its own receipt
+    /// quota.
     pub is_of_admin: bool,
-    /// Who revoked, and why.
     pub revoked: Revoked,
-    /// How many sessions ended.
+    /// The number of revoked sessions.
     pub sessions: u64,
-    /// What the caller selected.
     pub scope: ReceiptScope,
-    /// The user of all those sessions, if the scope has only one.
+    /// Set if the revocation is limited to one user.
     pub user_id: Option<String>,
-    /// The application of all those sessions, if the scope has only one.
+    /// Set if the revocation is limited to one application.
     pub application: Option<String>,
-    /// For one session: its device.
+    /// The session's device, if a single session was revoked.
     pub device: Option<ReceiptDevice>,
-    /// The time from the request to the confirmation, milliseconds.
+    /// The time from the request to the confirmation.
     pub elapsed_ms: u64,
-    /// The member `confirmed` of the response, as JSON.
+    /// The response's `confirmed` field, as JSON.
     pub confirmed: String,
-    /// The member `nodes` of the response, as JSON.
+    /// The response's `nodes` field, as JSON.
     pub nodes: String,
 }
 
 tagged! {
-    /// What the caller of a revocation selected.
+    /// The set of sessions that a revocation targeted.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum ReceiptScope {
-        /// One session.
         1 => Session(()) since 20,
-        /// Sessions of one user.
         2 => User(()) since 20,
-        /// The sessions of all users.
         3 => All(()) since 20,
-        /// The sessions of one application.
         4 => Application(()) since 20,
     }
 }
 
-/// A copy of what the session said about its device. A receipt outlives the session's record.
+/// A session's device information. It is copied because the receipt outlives the session record.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ReceiptDevice {
-    /// The id of the session.
     pub session_id: SessionId,
     /// The name of the machine.
     pub name: Option<String>,
@@ -68,14 +63,13 @@ pub struct ReceiptDevice {
     pub browser: Option<String>,
     /// The operating system.
     pub system: Option<String>,
-    /// The address of the client.
     pub ip_address: Option<String>,
-    /// Where the client was.
+    /// The client's geographic location.
     pub place: Option<String>,
 }
 
 impl Receipt {
-    /// The position of the revocation. It names the receipt.
+    /// Returns the revocation's log position, which identifies the receipt.
     #[must_use]
     pub fn position(&self) -> Position {
         Position {
@@ -84,12 +78,12 @@ impl Receipt {
         }
     }
 
-    /// Whether this revocation has caused the ending of a session.
+    /// Returns whether this revocation is the one that ended the session.
     pub fn has_ended(&self, session: &Session, ending: &Ending) -> bool {
         let Cause::Revoked(revoked) = &ending.cause else {
             return false;
         };
-        // Other revocations may lie between the entries of this one.
+        // Entries of other revocations may be interleaved with this one's.
         let is_selected = || {
             *revoked == self.revoked
                 && (self.user_id.is_none() || self.user_id == session.user_id)

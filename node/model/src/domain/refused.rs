@@ -3,38 +3,39 @@
 use super::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Why a command is refused. Each kind has its own remedy. Peers get the place of a kind, so a new one
-/// comes last.
+/// The reason that a command was rejected. Each kind has a different fix. The peer protocol encodes
+/// the variant index, so add new variants at the end.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum RefusalKind {
-    /// Curfew does not have the command, or not for this key.
+    /// The command is unsupported, either in general or for this key.
     Command,
-    /// Curfew does not know the script.
+    /// The script is not recognized.
     Script,
     /// A value or a request is too large.
     Size,
     /// A quota or a limit is reached.
     Quota,
-    /// The API key may not do that.
+    /// The API key lacks the required permission.
     Right,
-    /// Logins keep coming under the key of an ended one, though each should have a new key.
+    /// Logins keep reusing the keys of ended sessions, although each login should get a new key.
     OldKey,
     /// The application restored an ended session from its own copy.
     Copy,
-    /// No Redis command: a logout token has named a linked login of the application, and ended nothing.
+    /// A logout token referred to a linked login but revoked nothing. This is not a Redis error.
     Logout,
-    /// No Redis command: a signal that the application's provider has signed.
+    /// A correctly signed Shared Signals event was rejected. This is not a Redis error.
     Signal,
 }
 
 impl RefusalKind {
-    /// Whether each different error of this kind identifies a different unsupported feature.
+    /// Returns whether this kind indicates an unsupported feature. If so, each distinct error
+    /// message refers to a different feature.
     #[must_use]
     pub fn is_unsupported(self) -> bool {
         matches!(self, Self::Command | Self::Script)
     }
 
-    /// Its name in logs and metrics.
+    /// Returns the name used in logs and metrics.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -51,28 +52,22 @@ impl RefusalKind {
     }
 }
 
-/// The refusals of one kind for one application.
+/// Statistics for one application's rejected commands of one kind.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RefusedCommands {
-    /// The application name of the API key.
     pub application: String,
-    /// Why.
     pub kind: RefusalKind,
-    /// How many there were.
     pub count: u64,
-    /// When the last one was.
     pub last_at: Timestamp,
-    /// What the application was told then. The text has no key and no value.
+    /// The last error returned to the application. It never contains a key or value.
     pub last_error: String,
 }
 
 /// The TLS handshakes that have failed at a listener since the node started.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct FailedHandshakes {
-    /// How many there were.
     pub count: u64,
-    /// When the last one was.
     pub last_at: Timestamp,
-    /// The address of its client, and the cause.
+    /// The client address and cause of the last failure.
     pub last_error: String,
 }

@@ -6,7 +6,7 @@ use crate::tagged;
 use serde::{Deserialize, Serialize};
 
 tagged! {
-    /// What a revocation covers.
+    /// The sessions or JWTs that a revocation covers.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum RevocationScope {
         /// One session.
@@ -17,69 +17,54 @@ tagged! {
         3 => All(AllScope),
         /// All JWTs signed by one key.
         4 => Key(SigningKeyScope),
-        /// The JWTs of one session from before a change. The session continues.
+        /// The JWTs that were issued for a session before it was updated. The session stays active.
         5 => Change(ChangeScope) since 17,
     }
 }
 
-/// One session.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SessionScope {
-    /// The session's id.
     pub session_id: SessionId,
-    /// The user that the session belongs to.
     pub user_id: String,
 }
 
 /// A user's sessions with `rev` below a cutoff.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct UserScope {
-    /// The user.
     pub user_id: String,
-    /// The cutoff: covers sessions whose `rev` is lower.
     pub rev_below: LogIndex,
-    /// A session that is not covered, whatever its `rev`.
+    /// A session to exclude, regardless of its `rev`.
     pub except_session_id: Option<SessionId>,
 }
 
 /// All sessions with `rev` below a cutoff.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AllScope {
-    /// The cutoff: covers sessions whose `rev` is lower.
     pub rev_below: LogIndex,
 }
 
-/// The JWTs signed by one key.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SigningKeyScope {
-    /// Its key id.
     pub kid: String,
 }
 
-/// The JWTs of one session that were made before the log entry of the revocation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ChangeScope {
-    /// The session's id.
     pub session_id: SessionId,
-    /// The user that the session belongs to.
     pub user_id: String,
 }
 
-/// One revocation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Revocation {
-    /// What it covers.
     pub scope: RevocationScope,
-    /// The reason that the caller gave.
     pub reason: Option<String>,
-    /// The sessions that it covers, so that the feed can hide their user from other applications.
-    /// Empty in a cluster without applications, and for more sessions than one entry may list.
+    /// The covered sessions, which the feed uses to hide user IDs from other applications. Empty if
+    /// the cluster has no applications, or if there are too many sessions to list in one entry.
     #[serde(with = "Since::<21>")]
     pub sessions: Vec<RevokedSession>,
 }
 
 impl Revocation {
-    /// A revocation that lists no sessions.
     #[must_use]
     pub fn new(scope: RevocationScope, reason: Option<String>) -> Self {
         Self {
@@ -90,34 +75,33 @@ impl Revocation {
     }
 }
 
-/// A session that a revocation covers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RevokedSession {
-    /// The session's id.
     pub session_id: SessionId,
-    /// The applications that may learn its user.
+    /// The applications that may see the session's user ID.
     pub users: UserGroup,
 }
 
-/// The revocations of one log entry. Subscribers get all of them at once.
+/// The revocations in one log entry. Subscribers receive them together.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RevocationEntry {
     /// The log index of the entry.
     pub index: LogIndex,
-    /// When it was made, by cluster time.
+    /// The cluster time of the entry.
     pub at: Timestamp,
-    /// Nodes and verifiers must remember it until then. After that, no JWT that it covers can be
-    /// accepted.
+    /// Nodes and verifiers must retain the entry until this time, after which no JWT that it covers
+    /// can be accepted.
     pub until: Timestamp,
-    /// The revocations; never empty.
+    /// Never empty.
     pub revocations: Vec<Revocation>,
 }
 
-/// What a subscriber of one application gets in place of a user of another.
+/// The placeholder that subscribers see instead of another application's user ID.
 pub const OTHER_USER: &str = "(another application)";
 
 impl Revocation {
-    /// What the applications with these users may know of the revocation. It ends the same JWTs.
+    /// Redacts the details that the given user group must not see. The result still covers the same
+    /// JWTs.
     fn seen_by(&self, users: UserGroup) -> Vec<Self> {
         let is_own = |session: &RevokedSession| session.users == users;
         let shown = |is_own: bool, user_id: &str| match is_own {
@@ -146,7 +130,7 @@ impl Revocation {
                 };
                 vec![Self::new(RevocationScope::Change(scope), reason)]
             }
-            // Without a list of the sessions, a verifier finds the JWTs only by their user (G3).
+            // Without a session list, a verifier needs the user ID to match the JWTs (G3).
             RevocationScope::User(_) if self.sessions.is_empty() => {
                 vec![Self::new(self.scope.clone(), None)]
             }
@@ -159,7 +143,7 @@ impl Revocation {
 }
 
 impl RevocationEntry {
-    /// The entry as a subscriber of an application with these users gets it.
+    /// Returns the entry as it is sent to subscribers in the given user group.
     #[must_use]
     pub fn seen_by(&self, users: UserGroup) -> Self {
         Self {
@@ -172,16 +156,16 @@ impl RevocationEntry {
         }
     }
 
-    /// Whether it lists a session of an application with these users. All other applications see the
-    /// same of it.
+    /// Returns whether the entry lists a session in the given user group. All unaffected groups see
+    /// the same redacted entry.
     #[must_use]
     pub fn concerns(&self, users: UserGroup) -> bool {
         let mut sessions = self.revocations.iter().flat_map(|it| &it.sessions);
         sessions.any(|session| session.users == users)
     }
 
-    /// Whether it only ends the older JWTs of sessions that continue. Verifiers of earlier releases
-    /// do not know such revocations.
+    /// Returns whether the entry only revokes the outdated JWTs of sessions that stay active. Older
+    /// verifiers don't support such revocations.
     #[must_use]
     pub fn is_change(&self) -> bool {
         self.revocations

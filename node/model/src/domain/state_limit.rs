@@ -5,12 +5,13 @@ use std::fmt;
 
 macro_rules! limits {
     ($($(#[$doc:meta])* $limit:ident = $name:literal,)*) => {
-        /// A limit of the replicated state. Peers and callers get its name, so a name never changes.
+        /// A limit on the replicated state. The names are sent to peers and clients, so they must
+        /// never change.
         #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]
         pub enum StateLimit {
             $($(#[$doc])* $limit,)*
-            /// A limit that only the later release of the leader knows.
+            /// An unknown limit, reported by a leader that runs a newer release.
             Other(String),
         }
 
@@ -35,43 +36,35 @@ macro_rules! limits {
 }
 
 limits! {
-    /// The number of stored sessions.
+    /// The number of session records.
     Sessions = "sessions_max",
-    /// The bytes of all sessions.
+    /// The total size of all sessions.
     SessionBytes = "session_bytes_max",
-    /// The bytes of one application's sessions.
+    /// The total size of one application's sessions.
     ApplicationBytes = "application_bytes_max",
     /// The total size of the data attached to all sessions.
     DataBytes = "data_total_max_bytes",
-    /// The bytes of the plain values of one application.
+    /// The total size of one application's non-session values.
     PlainBytes = "plain_quota_bytes",
-    /// The number of sessions without a user.
     Visitors = "visitors_max",
-    /// The number of sessions in which one user acts as another.
     ActingSessions = "acting_sessions_max",
     /// The number of retained revocations.
     Revocations = "revocations_max",
-    /// The number of remembered outcomes.
+    /// The number of cached command outcomes.
     RememberedOutcomes = "remembered_outcomes_max",
-    /// The number of applications.
     Applications = "applications_max",
-    /// The number of login providers.
     Providers = "providers_max",
-    /// The number of logouts at providers that have sessions left to end.
+    /// The number of provider logouts in progress.
     ProviderLogouts = "provider_logouts_max",
-    /// The number of webhooks.
     Webhooks = "webhooks_max",
-    /// The number of API keys.
     ApiKeys = "api_keys_max",
-    /// The number of API keys whose verifiers accept while stale.
+    /// The number of API keys whose verifiers accept JWTs while stale.
     AcceptingApiKeys = "accepting_keys_max",
     /// The number of signing keys in use.
     SigningKeys = "keys_in_use_max",
-    /// The number of invitations.
     Invitations = "invitations_max",
-    /// The number of retired node ids.
     RetiredNodes = "retired_nodes_max",
-    /// How often cluster time can be set back.
+    /// The number of times that cluster time has been set back.
     ClockRecoveries = "clock_recoveries_max",
     /// A session cannot become a stored session while stored sessions are being revoked after a
     /// compromise.

@@ -7,42 +7,37 @@ use crate::codec::Since;
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
-/// A receiver of revocations.
+/// An HTTP endpoint that is notified of revocations.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Webhook {
-    /// The log index of the entry that added it.
+    /// The index of the log entry that added the webhook.
     pub index: LogIndex,
-    /// Its unique name.
+    /// Unique among webhooks.
     pub name: String,
-    /// Where the messages go.
     pub url: String,
-    /// The application whose users it hears of; `None`: all applications.
+    /// Limits the webhook to this application's users. `None` means all applications.
     pub application: Option<(String, UserGroup)>,
-    /// The secrets that sign its messages, the newest first.
+    /// The signing secrets, newest first.
     pub secrets: Vec<WebhookSecret>,
     /// The receiver has accepted all messages up to this index.
     pub cursor: LogIndex,
-    /// The receiver has yet to learn that it misses messages up to this index.
+    /// Messages up to this index were dropped, and the receiver has not been notified yet.
     pub dropped_through: Option<LogIndex>,
-    /// Why the leader sends nothing. Messages still wait for it.
+    /// Set while delivery is paused. Messages are still queued.
     pub pause: Option<WebhookPause>,
-    /// The index of the last change by an operator. It ends the wait after a failure.
+    /// The log index of the last change by an operator. Any change resets the retry backoff.
     pub changed_at: LogIndex,
-    /// How the deliveries went.
     pub attempts: Attempts,
-    /// When it was added.
     pub created_at: Timestamp,
-    /// The name of the API key that added it.
+    /// The name of the API key that added the webhook.
     pub created_by: String,
-    /// The headers that its receiver needs.
     #[serde(with = "Since::<22>")]
     pub headers: WebhookHeaders,
 }
 
-/// Further headers of each message, such as `Authorization`.
+/// Custom headers to send with each message, such as `Authorization`.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct WebhookHeaders {
-    /// Their names.
     pub names: Vec<String>,
     /// The header values, one per line. `None` if there are no headers, or after a compromise.
     pub values: Option<SealedSecret>,
@@ -51,27 +46,26 @@ pub struct WebhookHeaders {
 /// A secret that a webhook shares with its receiver.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct WebhookSecret {
-    /// The secret.
     pub sealed: SealedSecret,
-    /// When it stops signing, if a newer one has replaced it.
+    /// When the secret expires, if it has been rotated.
     pub until: Option<Timestamp>,
 }
 
 tagged! {
-    /// Why a webhook sends nothing.
+    /// The reason that a webhook is paused.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum WebhookPause {
-        /// The receiver has responded with 410.
+        /// The receiver responded with 410 Gone.
         1 => Gone(()),
-        /// The cluster was restored. It may be a copy for a test.
+        /// The cluster was restored from a backup, so it may be a test copy.
         2 => Restored(()),
-        /// Its secrets were stolen, and are deleted.
+        /// The webhook's secrets were deleted after a compromise.
         3 => Stolen(()),
     }
 }
 
 impl Webhook {
-    /// The secrets that sign at this time.
+    /// Returns the signing secrets that are valid at `now`.
     pub fn secrets_at(&self, now: Timestamp) -> impl Iterator<Item = &SealedSecret> {
         let secrets = self.secrets.iter();
         secrets
@@ -79,7 +73,7 @@ impl Webhook {
             .map(|it| &it.sealed)
     }
 
-    /// Whether the receiver gets a message for this entry.
+    /// Returns whether this entry should be delivered to the receiver.
     #[must_use]
     pub fn hears(&self, entry: &RevocationEntry) -> bool {
         self.application.as_ref().is_none_or(|(_, users)| {
@@ -88,7 +82,7 @@ impl Webhook {
         })
     }
 
-    /// The revocations of an entry that the receiver gets: those of its users, and those of all users.
+    /// Filters an entry down to the revocations that can affect the receiver's users.
     #[must_use]
     pub fn heard(&self, entry: &RevocationEntry) -> RevocationEntry {
         let Some((_, users)) = &self.application else {
@@ -105,7 +99,7 @@ impl Webhook {
 }
 
 impl RevocationScope {
-    /// Whether it ends logins, and not only JWTs.
+    /// Returns whether this scope revokes sessions rather than only JWTs.
     pub fn ends_logins(&self) -> bool {
         matches!(self, Self::Session(_) | Self::User(_) | Self::All(_))
     }

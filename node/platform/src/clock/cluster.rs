@@ -11,24 +11,26 @@ use tracing::{info, warn};
 
 const LOG_TARGET: &str = "curfew_base::clock::cluster";
 
-/// How long a reading of the members' wall clocks may be used, milliseconds.
+/// How long a sample of the members' wall clocks stays valid.
 const HEARD_LIFE_MS: u64 = 1_000;
-/// How long a node believes that its leader does not know the time, milliseconds. The leader
-/// repeats its question in each round.
+/// How long an outage report from the leader stays valid. The leader renews it in each round until
+/// it knows the time.
 const OUTAGE_LIFE_MS: u64 = 2_000;
 
-/// The clock of the cluster, as this node knows it (G5). Clones are the same clock.
+/// This node's view of cluster time (G5). Clones share the same state.
 ///
 /// Cluster time is the latest time that this node learned from an applied entry or from the leader,
 /// plus the time elapsed since. The node's fenced wall clock can move it ahead of that by at most 5
-/// s. A larger difference, as after an outage, counts only when an entry carries it to every node.
+/// s. A larger jump, such as after an outage, takes effect only when a log entry replicates it to
+/// every node.
 ///
-/// Cluster time never stops, and it never goes backwards while the process runs, whatever the wall
-/// clock does. There is one exception: an operator can set it back by an entry. Then it continues
-/// from there on every node.
+/// While the process runs, cluster time never stops or goes backward, regardless of the wall clock.
+/// The only exception is a clock recovery, in which an operator sets it back on every node through
+/// a log entry.
 ///
-/// The wall clock of a machine may be wrong when its node starts. So the node first compares it
-/// with the others: see [`Self::adopt`] for a follower, [`Self::lead`] for a leader.
+/// The wall clock may be wrong at startup, so a node first compares it with those of the other
+/// members. See [`Self::adopt_leader_time`] for followers and [`Self::check_leader_time`] for the
+/// leader.
 #[derive(Clone, Debug)]
 pub struct ClusterClock {
     clock: Clock,
@@ -40,33 +42,32 @@ struct Face {
     fence: Fence,
     /// The time from the last entry or from the leader, and when this node learned it.
     known: KnownTime,
-    /// The latest moment that `now` returned.
+    /// The latest timestamp that `now` returned.
     shown: Timestamp,
-    /// How often cluster time was set back, up to the last entry applied here.
+    /// The number of clock recoveries that this node has applied.
     recoveries: u16,
-    /// The latest reading of the members' wall clocks.
+    /// The latest sample of the members' wall clocks.
     heard: Option<HeardTime>,
-    /// Whether this node has compared its wall clock with the time of the others since it started.
+    /// Whether this node has compared its wall clock with the other members since startup.
     settled: bool,
-    /// Since when this node, as leader, has been waiting to take over the time of the members' wall
-    /// clocks.
+    /// When this node, as leader, started waiting to adopt the members' median time.
     waits_since: Option<BootTime>,
     /// Set while the cluster does not know the time after an outage.
     unconfirmed: Option<Unconfirmed>,
 }
 
-/// An outage of unknown length: it seems to have lasted for more than 30 days, or only two clocks are
-/// heard, and they disagree. The cluster does not know the time until its clocks are confirmed.
+/// An outage of unknown length. Either it appears to have lasted more than 30 days, or only two
+/// clocks are available and they disagree. Cluster time is unknown until the clocks are confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Outage {
     /// The time of the last entry.
     pub last_at: Timestamp,
-    /// What the wall clock of this node shows.
+    /// This node's wall clock time.
     pub wall: Timestamp,
 }
 
 impl Outage {
-    /// Why the cluster does not know the time, and what an operator can do.
+    /// Returns a message for the operator that explains the problem and how to fix it.
     #[must_use]
     pub fn advice(self) -> String {
         let (why, remedy) = if self.wall.ms_since(self.last_at) > MAX_OUTAGE_MS {
@@ -87,7 +88,7 @@ impl Outage {
     }
 }
 
-/// When this node last noticed that the clocks are not confirmed.
+/// Tracks when this node first and last saw that the clocks were unconfirmed.
 #[derive(Clone, Copy, Debug)]
 struct Unconfirmed {
     since: BootTime,
@@ -95,10 +96,10 @@ struct Unconfirmed {
     is_logged: bool,
 }
 
-/// What the leader knows about the time, and what it must do before it answers for the cluster.
+/// The status of the leader's time, which determines what it must do before serving requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaderTime {
-    /// The leader has not heard enough members to know the time. It must wait.
+    /// Too few members have reported their clocks. The leader must wait.
     Unknown,
     /// The cluster has had an [`Outage`]. The leader must ask the voters whether they know the time
     /// or have synchronized clocks, and then call [`ClusterClock::resume`].
@@ -106,7 +107,7 @@ pub enum LeaderTime {
     /// The leader's time is more than 5 s ahead of cluster time. The leader must write an entry
     /// that carries the new time.
     Ahead,
-    /// The leader's time is cluster time.
+    /// The leader's time matches cluster time.
     Common,
 }
 
@@ -127,7 +128,7 @@ struct HeardTime {
 }
 
 impl KnownTime {
-    /// Whether this node has learned no time yet, neither from an entry nor from a leader.
+    /// Returns whether this node has yet to learn a time from an entry or a leader.
     fn is_nothing(self) -> bool {
         self.moment == Timestamp(0)
     }
@@ -144,9 +145,10 @@ impl KnownTime {
 }
 
 impl ClusterClock {
-    /// Starts from the current wall clock. If the store holds entries, call [`Self::applied`] with
-    /// the time of the last one before the first [`Self::now`]. Time continues from that entry
-    /// until the wall clock has been compared with the others.
+    /// Creates a clock that starts at the current wall clock time. If the store contains entries,
+    /// call [`Self::record_applied`] with the last entry's time before calling [`Self::now`]. Time
+    /// then continues from that entry until the wall clock has been compared with the other
+    /// members.
     #[must_use]
     pub fn new(clock: Clock) -> Self {
         let reading = clock.reading();
@@ -171,13 +173,13 @@ impl ClusterClock {
         }
     }
 
-    /// Cluster time.
+    /// Returns the current cluster time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         self.reported().at
     }
 
-    /// Cluster time as a leader sends it to the other nodes.
+    /// Returns cluster time and the recovery count, as the leader sends them to other nodes.
     #[must_use]
     pub fn reported(&self) -> Stamp {
         let (mut face, ClockReading { boot, .. }) = self.read();
@@ -187,20 +189,21 @@ impl ClusterClock {
         }
     }
 
-    /// Whether this node can stamp entries: it has compared its wall clock with the others. Before that,
-    /// its time is that of the last entry, so a session would start in the past. In a new cluster, the wall
-    /// clock of one machine would decide the time for all members.
+    /// Returns whether this node can timestamp log entries. It must first compare its wall clock
+    /// with the other members. Otherwise sessions would start in the past, at the time of the last
+    /// entry, and in a new cluster a single wall clock would set the time for all members.
     ///
-    /// After an [`Outage`], the comparison may wait for an operator. Meanwhile entries get the old time, so
-    /// that an operator can make repairs. All other entries need [`Self::is_settled`].
+    /// After an [`Outage`], the comparison may require an operator. In the meantime, entries get
+    /// the old time so that the operator can make repairs. All other entries require
+    /// [`Self::is_settled`].
     #[must_use]
     pub fn can_stamp(&self) -> bool {
         let (face, now) = self.read();
         face.settled || face.outage(now).is_some() && !face.known.is_nothing()
     }
 
-    /// The time that a leader writes into an entry. It may be far ahead of cluster time. Then the
-    /// entry moves cluster time there.
+    /// Returns the stamp for a new log entry. It may be far ahead of cluster time, in which case
+    /// applying the entry advances cluster time.
     #[must_use]
     pub fn stamp(&self) -> Stamp {
         let (face, ClockReading { boot, .. }) = self.read();
@@ -210,24 +213,24 @@ impl ClusterClock {
         }
     }
 
-    /// Whether this node has compared its wall clock with the time of the others. Until then time
-    /// continues from the last entry, which may be old.
+    /// Returns whether this node has compared its wall clock with the other members. Until then,
+    /// time continues from the last entry, which may be old.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.read().0.settled
     }
 
-    /// Whether this node, as leader, may send its time to others: it has compared its wall clock
-    /// with the others, and its time is cluster time.
+    /// Returns whether this node's clock is settled and matches cluster time. Only then may a
+    /// leader send its time to other nodes.
     #[must_use]
     pub fn is_common(&self) -> bool {
         let (face, ClockReading { boot, .. }) = self.read();
         face.is_common(boot)
     }
 
-    /// Takes the time of the last applied entry, and how often time was set back up to it. The
-    /// state machine calls this after each batch, before any reader can see the new state. An entry
-    /// is committed, so its time is always accepted.
+    /// Records the timestamp and recovery count of the last applied entry. The state machine calls
+    /// this after each batch, before readers can see the new state. The entry is committed, so its
+    /// time is always accepted.
     pub fn applied(&self, last_at: Timestamp, recoveries: u16) {
         let (mut face, ClockReading { boot, .. }) = self.read();
         if recoveries > face.recoveries {
@@ -240,13 +243,12 @@ impl ClusterClock {
         log_change(face.fence.hear_committed(last_at.0), "committed");
     }
 
-    /// Takes the leader's time from a read-index response. Ignores a time that is more than 5 s
-    /// ahead of this node's own, because no entry has carried it yet. Also ignores a leader that
-    /// has applied more or fewer set-backs of time than this node, because the two times cannot be
-    /// compared.
+    /// Adopts the leader's time from a read-index response. A time more than 5 s ahead of this
+    /// node's is ignored, because such a jump must go through the log. So is a time with a
+    /// different recovery count, because the two times are not comparable.
     ///
-    /// A node that has just started has no time of its own. It continues from the leader's time,
-    /// and follows its wall clock if that agrees.
+    /// A node that has just started continues from the leader's time, and follows its own wall
+    /// clock only if the two agree.
     pub fn adopt(&self, leader: Stamp) {
         let (mut face, ClockReading { boot, .. }) = self.read();
         if leader.recoveries != face.recoveries {
@@ -261,8 +263,8 @@ impl ClusterClock {
     }
 
     /// Compares the leader's time with the members' wall clocks. The leader calls this in each
-    /// round, after [`Self::members`] or [`Self::alone`], and acts on the result before it responds
-    /// on behalf of the cluster.
+    /// round, after [`Self::record_member_offsets`] or [`Self::update_single_node`], and acts on
+    /// the result before it responds on behalf of the cluster.
     ///
     /// A leader that has just started uses the lower median of the reported wall clocks, including
     /// its own, which requires reports from more than half of the `voters`. If more than half of
@@ -292,16 +294,16 @@ impl ClusterClock {
         LeaderTime::Common
     }
 
-    /// Why the cluster does not know the time; `None` if it does, or if only this node does not
-    /// know it yet.
+    /// Returns the outage that prevents the cluster from knowing the time. Returns `None` if the
+    /// time is known, or if only this node has yet to learn it.
     #[must_use]
     pub fn outage(&self) -> Option<Outage> {
         let (face, now) = self.read();
         face.outage(now)
     }
 
-    /// The leader has asked this node about its clocks, because the leader does not know the time
-    /// after an outage.
+    /// Records that the leader queried this node's clocks because it doesn't know the time after an
+    /// outage.
     pub fn note_outage(&self) {
         let (mut face, now) = self.read();
         if !face.settled {
@@ -309,10 +311,9 @@ impl ClusterClock {
         }
     }
 
-    /// Called on a leader that does not know the time after an outage, with the voters'
-    /// synchronized wall clocks as offsets from this node's raw wall clock at `taken`, in
-    /// milliseconds. If more than half of the `voters` have such a clock and they agree, cluster
-    /// time resumes from it.
+    /// Resumes cluster time on the leader after an outage, if a majority of the `voters` have
+    /// synchronized clocks that agree. `synchronized_ms` contains the offsets of those clocks from
+    /// this node's raw wall clock at `sampled_at`.
     pub fn resume(&self, voters: usize, taken: ClockReading, synchronised_ms: &[i64]) {
         let (mut face, now) = self.read();
         let offsets = HeardTime {
@@ -334,7 +335,7 @@ impl ClusterClock {
         }
     }
 
-    /// On a leader that does not know the time: takes it from a member that does.
+    /// Resumes cluster time on the leader from a member that still knows the time.
     pub fn resume_from(&self, member: Stamp) {
         let (mut face, _) = self.read();
         if !face.settled && member.recoveries == face.recoveries {
@@ -342,13 +343,13 @@ impl ClusterClock {
         }
     }
 
-    /// Takes the wall clocks of the members: each minus this node's raw wall clock at `taken`,
-    /// milliseconds, 0 for this node included, none older than a second. A step of this node's wall
-    /// clock is accepted when the lower median agrees with the new time, and at least one other
-    /// member does.
+    /// Records the offsets of the members' wall clocks from this node's raw wall clock at
+    /// `sampled_at`. The offsets must include 0 for this node and be at most a second old. A step
+    /// of the local wall clock is accepted if both the lower median and at least one other member
+    /// agree with the new time.
     ///
-    /// If this node's wall clock has stepped since `taken`, the offsets are corrected by that step.
-    /// Offsets from before a step must not confirm the step.
+    /// If the local wall clock has stepped since `sampled_at`, the offsets are adjusted so that
+    /// they cannot falsely confirm that step.
     pub fn members(&self, taken: ClockReading, offsets_ms: &[i64]) {
         let (mut face, now) = self.read();
         let heard = HeardTime {
@@ -361,8 +362,9 @@ impl ClusterClock {
         log_change(change, "members");
     }
 
-    /// Replaces [`Self::members`] in a single-node cluster. A wall clock step is accepted once the
-    /// kernel has reported a synchronized clock for a minute. Call this at least every few seconds.
+    /// Replaces [`Self::record_member_offsets`] in a single-node cluster. A wall clock step is
+    /// accepted once the kernel has reported a synchronized clock for a minute. Call this at least
+    /// every few seconds.
     pub fn alone(&self) {
         let (mut face, now) = self.read();
         face.heard = Some(HeardTime {
@@ -374,8 +376,8 @@ impl ClusterClock {
         log_change(face.fence.ask_kernel(synchronised), "kernel");
     }
 
-    /// How far the members' wall clocks are ahead of this node's raw wall clock now, milliseconds.
-    /// Includes 0 for this node. Empty if the last reading is older than a second.
+    /// Returns how far each member's wall clock is ahead of this node's raw wall clock, including 0
+    /// for this node. The result is empty if the last sample is more than a second old.
     #[must_use]
     pub fn walls_ahead_ms(&self) -> Vec<i64> {
         let (face, now) = self.read();
@@ -386,9 +388,9 @@ impl ClusterClock {
         heard.map_or_else(Vec::new, |heard| heard.offsets_at(now))
     }
 
-    /// An operator confirms that the raw wall clock is right. Returns by how many milliseconds the
-    /// fenced wall clock moved; `None` if it already followed the raw wall clock. After an
-    /// outage, time continues from the raw wall clock.
+    /// Accepts the raw wall clock as correct, at an operator's request. This also ends an outage.
+    /// Returns how many milliseconds the fenced wall clock moved, or `None` if it was already
+    /// following the raw wall clock.
     #[must_use]
     pub fn accept(&self) -> Option<i64> {
         let (mut face, now) = self.read();
@@ -402,16 +404,16 @@ impl ClusterClock {
         stepped.then_some(moved_ms)
     }
 
-    /// Why the fence does not follow the raw wall clock, which is more than 5 s away
-    /// (`clock_stepped`); `None` if it does.
+    /// Returns the reason that the raw wall clock is being ignored (`clock_stepped`), if it differs
+    /// from the fenced clock by more than 5 s.
     #[must_use]
     pub fn disbelief(&self) -> Option<ClockRejection> {
         let (face, _) = self.read();
         face.fence.disbelief()
     }
 
-    /// How far the raw wall clock of this machine is ahead of cluster time, milliseconds; negative
-    /// if it is behind.
+    /// Returns how far the raw wall clock is ahead of cluster time. The result is negative if it is
+    /// behind.
     #[must_use]
     pub fn offset_ms(&self) -> i64 {
         let (mut face, ClockReading { boot, wall_ms, .. }) = self.read();
@@ -435,7 +437,7 @@ impl ClusterClock {
 }
 
 impl HeardTime {
-    /// The offsets relative to this node's wall clock as it is now.
+    /// Returns the offsets relative to this node's current wall clock.
     fn offsets_at(&self, now: ClockReading) -> Vec<i64> {
         let elapsed_ms = i64::try_from(now.boot.ms_since(self.at)).unwrap_or(i64::MAX);
         let stepped_ms = signed_diff(now.wall_ms, self.own_ms).saturating_sub(elapsed_ms);
@@ -450,7 +452,7 @@ impl Face {
     fn now(&mut self, boot: BootTime) -> Timestamp {
         let own = self.own(boot);
         if self.known.is_nothing() {
-            // There is no cluster time yet that could go backwards.
+            // There is no cluster time yet, so monotonicity doesn't apply.
             return own;
         }
         self.shown = self
@@ -459,7 +461,7 @@ impl Face {
         self.shown
     }
 
-    /// This node's own view of the time. It may be far ahead of cluster time.
+    /// Returns this node's own estimate of the time, which may be far ahead of cluster time.
     fn own(&self, boot: BootTime) -> Timestamp {
         let counts = self.settled || self.known.is_nothing();
         let fenced = if counts {
@@ -505,9 +507,9 @@ impl Face {
         self.unconfirmed = Some(it);
     }
 
-    /// Whether the clocks leave open how long the cluster was off. `majority`: more than half of the
-    /// voters show the time `shown`. Without such a majority, the clock that shows a short outage
-    /// may be the wrong one. Of two clocks, it is also the lower median.
+    /// Returns whether the length of the downtime is uncertain. `has_majority` means that most
+    /// voters agree on `median_time`. Without a majority, the clock that indicates a short outage
+    /// may be the wrong one, and with only two clocks it is also the lower median.
     fn is_outage(
         &self,
         now: ClockReading,
@@ -527,8 +529,8 @@ impl Face {
         !self.known.is_nothing() && (is_long || is_undecided)
     }
 
-    /// The leader takes over the time of the members' wall clocks if it should; see
-    /// [`ClusterClock::lead`].
+    /// Adopts the members' median time if the conditions in [`ClusterClock::check_leader_time`] are
+    /// met.
     fn compare(&mut self, voters: usize, now: ClockReading) {
         let offsets = self
             .heard
@@ -567,7 +569,8 @@ impl Face {
         self.begin(shown);
     }
 
-    /// Discards the wrong time: what was returned, committed or sent by a leader.
+    /// Resets cluster time to `to`, discarding any later time that was returned, committed, or
+    /// received from a leader.
     fn set_back(&mut self, to: Timestamp, boot: BootTime) -> FenceChange {
         warn!(target: LOG_TARGET, from = %self.now(boot), %to, "cluster time was set back");
         self.known = KnownTime {
@@ -578,7 +581,7 @@ impl Face {
         self.fence.set_back(to.0)
     }
 
-    /// Continues from `at`, whatever the wall clock has shown since the start.
+    /// Marks the clock as settled and continues from `at`, ignoring earlier wall clock readings.
     fn begin(&mut self, at: Timestamp) {
         (self.settled, self.waits_since) = (true, None);
         if self.unconfirmed.take().is_some_and(|it| it.is_logged) {
@@ -625,14 +628,14 @@ mod tests {
         Stamp { recoveries: 0, at }
     }
 
-    /// The clock of a node that has just started, and the time of its wall clock.
+    /// Returns the clock of a newly started node, its manual control, and its wall clock time.
     fn started() -> (ClusterClock, ManualClock, Timestamp) {
         let (clock, hands) = Clock::manual();
         let start = Timestamp(clock.wall_ms());
         (ClusterClock::new(clock), hands, start)
     }
 
-    /// The clock of a running node, in a cluster whose last entry was written just now.
+    /// Returns the clock of a running node that has just applied an entry.
     fn cluster_clock() -> (ClusterClock, ManualClock, Timestamp) {
         let (clock, hands, start) = started();
         clock.applied(start, 0);
@@ -645,15 +648,14 @@ mod tests {
         clock.lead(1);
     }
 
-    /// Reports to the leader of three voters how far the wall clocks of `others` are ahead of its
-    /// own.
+    /// Runs a round on the leader of three voters, given the clock offsets of its peers.
     fn hears(clock: &ClusterClock, others: &[i64]) {
         let offsets: Vec<i64> = others.iter().copied().chain([0]).collect();
         clock.members(clock.clock.reading(), &offsets);
         clock.lead(3);
     }
 
-    /// Writes an entry, as the leader's round does when the leader's time is ahead of cluster time.
+    /// Commits an entry, as the leader does when its time is ahead of cluster time.
     fn carry(clock: &ClusterClock) {
         clock.applied(clock.stamp().at, 0);
     }
@@ -901,7 +903,7 @@ mod tests {
         );
     }
 
-    /// The clock of a leader that has just started, 31 days after the last entry.
+    /// Returns the clock of a leader that starts 31 days after the last entry.
     fn after_long_outage() -> (ClusterClock, ManualClock, Timestamp) {
         let (clock, hands, start) = started();
         clock.applied(Timestamp(start.0 - 31 * DAY_MS), 0);
@@ -985,8 +987,7 @@ mod tests {
         );
     }
 
-    /// A machine without a battery starts with an old clock, so the cluster seems to have been off
-    /// for a moment only.
+    /// A machine without a clock battery boots with an old time, which makes the outage look short.
     #[test]
     fn two_clocks_a_month_apart_confirm_nothing() {
         let month = 31 * DAY_MS as i64;
@@ -1007,8 +1008,8 @@ mod tests {
         }
     }
 
-    /// The clock of a leader that has just started, two hours after the last entry. It has heard
-    /// only one other clock. One of the two is wrong by `wrong_ms`.
+    /// Returns the clock of a leader that starts two hours after the last entry and has a report
+    /// from only one peer. One of the two clocks is off by `skew_ms`.
     fn with_two_clocks(own_is_wrong: bool, wrong_ms: i64) -> (ClusterClock, i64, Timestamp) {
         let (clock, hands, start) = started();
         clock.applied(Timestamp(start.0 - 7_200_000), 0);
@@ -1230,7 +1231,6 @@ mod tests {
             }
         }
 
-        /// Steps of the wall clock that no other member confirms do not move cluster time.
         #[test]
         fn unconfirmed_steps_do_not_move_time(plays in prop::collection::vec((1u64..60_000, 5_001i64..100 * HOUR_MS), 1..40)) {
             let (clock, hands, start) = cluster_clock();

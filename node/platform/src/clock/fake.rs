@@ -6,14 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
 
-/// What the boot clock of a new manual clock shows. It is not zero, so that tests catch code that
-/// takes zero for "never".
+/// Nonzero, so that tests catch code that treats a boot time of zero as "never".
 const BOOT_AT_FIRST: BootTime = BootTime(1_000_000_000);
-/// What the wall clock of a new manual clock shows: 2026-01-01T10:00:00Z.
+/// 2026-01-01T10:00:00Z.
 const WALL_MS_AT_FIRST: i64 = 1_767_261_600_000;
 
-/// Moves a [`Clock`](super::Clock) that was made by [`Clock::manual`](super::Clock::manual). Clones
-/// move the same clock.
+/// Controls a clock created by [`Clock::manual`](super::Clock::manual). Clones control the same
+/// clock.
 #[derive(Clone, Debug)]
 pub struct ManualClock(Arc<Hands>);
 
@@ -33,7 +32,7 @@ impl ManualClock {
         }))
     }
 
-    /// Lets `ms` milliseconds pass on the boot clock and the wall clock.
+    /// Advances both the boot clock and the wall clock.
     pub fn advance_ms(&self, ms: u64) {
         self.0
             .boot_us
@@ -46,7 +45,7 @@ impl ManualClock {
         self.0.wall_ms.fetch_add(ms, Ordering::SeqCst);
     }
 
-    /// Sets both clocks, for a simulation with its own time.
+    /// Sets both clocks, for simulations that manage time themselves.
     pub fn show(&self, boot: BootTime, wall_ms: u64) {
         self.0.boot_us.store(boot.0, Ordering::SeqCst);
         self.0
@@ -73,7 +72,7 @@ impl ManualClock {
     }
 }
 
-/// How long an offset is used before the file is read again, microseconds.
+/// How long the offset is cached before the file is read again.
 const OFFSET_LIFE_US: u64 = 10_000;
 
 /// The offset that a test applies to the wall clock. The file contains signed milliseconds,
@@ -88,7 +87,6 @@ pub(super) struct WallOffset {
 }
 
 impl WallOffset {
-    /// The offset in this file.
     pub(super) fn in_file(file: PathBuf) -> Self {
         Self {
             file,
@@ -98,14 +96,13 @@ impl WallOffset {
         }
     }
 
-    /// The current offset, milliseconds. If the file is missing or unreadable, the last offset
-    /// stays.
+    /// Returns the current offset, or the last known one if the file cannot be read.
     pub(super) fn ms(&self, now: BootTime) -> i64 {
         self.read_if_due(now);
         self.ms.load(Ordering::Relaxed)
     }
 
-    /// What the kernel should report about its clock; `None`: its real report.
+    /// Returns the override for the kernel's synchronization status, if any.
     pub(super) fn synchronised(&self, now: BootTime) -> Option<bool> {
         self.read_if_due(now);
         match self.synchronised.load(Ordering::Relaxed) {

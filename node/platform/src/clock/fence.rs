@@ -3,41 +3,40 @@
 
 use super::BootTime;
 
-/// A reading of the wall clock is a step if it differs by more than this from the previous reading
-/// plus the elapsed time, milliseconds. The fence does not follow steps.
+/// The threshold for a step. The fence ignores a wall clock reading that differs from the expected
+/// time by more than this.
 pub const STEP_MS: u64 = 5_000;
-/// How far the fenced wall clock may be ahead of the members' lower median, milliseconds. Without
-/// this bound, one clock could move cluster time by many small steps.
+/// How far the fenced wall clock may run ahead of the members' lower median. Without this limit,
+/// one clock could move cluster time through many small steps.
 const LEAD_MAX_MS: u64 = 2_000;
-/// With fewer clocks, one wrong clock can be the lower median.
+/// The number of clocks needed so that a single wrong clock cannot be the lower median.
 pub(super) const CLOCKS_MIN: usize = 3;
-/// If the wall clock is more than this ahead of cluster time at the start, it is not accepted.
-/// Milliseconds (30 days).
+/// At startup, the wall clock is distrusted if it is more than 30 days ahead of cluster time.
 pub(super) const MAX_OUTAGE_MS: u64 = 30 * 24 * 3_600_000;
 /// A single node accepts a step once the kernel has reported a synchronized clock for this many
 /// milliseconds of boot time.
 pub(crate) const SYNCHRONISED_MS: u64 = 60_000;
-/// The earliest time that a correct wall clock can show, because this release was built later.
-/// Milliseconds since the Unix epoch (2026-01-01).
+/// The earliest plausible wall clock time (2026-01-01), because this release was built after that
+/// date.
 pub const WALL_FLOOR_MS: u64 = 1_767_225_600_000;
-/// An operator runs this command to confirm that a wall clock is right.
+/// The command that an operator runs to confirm that a wall clock is correct.
 pub const ACCEPT_COMMAND: &str = "curfew recover clock --accept";
-/// An operator runs this command to set cluster time back after it ran ahead.
+/// The command that an operator runs to set cluster time back.
 pub const SET_BACK_COMMAND: &str = "curfew recover clock";
-/// The longest pause between two reports of the kernel that still count as continuous,
-/// milliseconds.
+/// The maximum gap between two kernel reports for synchronization to count as continuous.
 const CHECKS_APART_MAX_MS: u64 = 5_000;
 
-/// The fenced wall clock: it follows the real one except for steps.
+/// A wall clock that follows the raw wall clock but ignores steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Fence {
     at: BootTime,
     wall_ms: u64,
     real_ms: u64,
-    /// The wall clock was too far ahead at the start. Only an operator or committed time can end
-    /// this state, not the members or the kernel.
+    /// Whether the wall clock was too far ahead at startup. Only an operator or a committed entry
+    /// can clear this flag; reports from members or the kernel cannot.
     distrusted: bool,
-    /// Since when the kernel has reported a synchronized clock while the step stayed the same.
+    /// The period during which the kernel has reported a synchronized clock and the step has not
+    /// changed.
     synchronised: Option<Synchronised>,
     median: Option<Median>,
 }
@@ -47,12 +46,13 @@ pub(super) struct Fence {
 struct Median {
     wall_ms: u64,
     taken: BootTime,
-    /// Whether it may slow the fenced wall clock down. Otherwise it only stops steps.
+    /// Whether the median may slow down the fenced wall clock. If not, it only blocks forward
+    /// steps.
     is_safe: bool,
 }
 
 impl Median {
-    /// The latest time that the fenced wall clock may show at `at`.
+    /// Returns the upper bound on the fenced wall clock at boot time `at`.
     fn latest_ms(self, at: BootTime) -> u64 {
         (self.wall_ms).saturating_add(at.ms_since(self.taken) + LEAD_MAX_MS)
     }
@@ -65,28 +65,27 @@ struct Synchronised {
     step_ms: i64,
 }
 
-/// Why the fence does not follow the real wall clock.
+/// The reason that the fence is ignoring the raw wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClockRejection {
-    /// It stepped by more than 5 s.
+    /// The clock stepped by more than 5 s.
     Stepped,
-    /// At the start it was more than 30 days ahead of cluster time.
+    /// At startup, the clock was more than 30 days ahead of cluster time.
     LongOutage,
 }
 
-/// What a reading or a confirmation changed.
+/// A change in whether the fence follows the raw wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FenceChange {
-    /// Nothing to report.
     None,
-    /// The real wall clock left the fenced one by this many milliseconds (positive: forward).
+    /// The raw wall clock diverged by this many milliseconds. Positive values mean forward.
     Stepped(i64),
-    /// The real wall is followed again.
+    /// The fence is following the raw wall clock again.
     Rejoined,
 }
 
 impl Fence {
-    /// Accepts the first reading.
+    /// Creates a fence that trusts its first reading.
     pub(super) fn new(at: BootTime, real_ms: u64) -> Self {
         Self {
             at,
@@ -98,13 +97,14 @@ impl Fence {
         }
     }
 
-    /// Takes a reading. Follows it if it agrees with the previous one plus the elapsed time.
-    /// Otherwise adds only the elapsed time. Stays within [`LEAD_MAX_MS`] of the members' time.
+    /// Updates the fence with a new reading. The reading is adopted if it matches the previous one
+    /// plus the elapsed time. Otherwise the fence advances only by the elapsed time. It stays
+    /// within [`LEAD_MAX_MS`] of the members' time.
     pub(super) fn read(&mut self, at: BootTime, real_ms: u64) -> FenceChange {
         let was_stepped = self.stepped();
         let at = at.max(self.at);
-        // `at` keeps the remaining fraction of a millisecond. Otherwise frequent readings would
-        // lose all fractions, and the fenced wall clock would stand still.
+        // `self.at` advances by whole milliseconds so that the remainder carries over. Otherwise,
+        // frequent readings would all round down to zero and the fenced clock would stop.
         let elapsed_ms = at.ms_since(self.at);
         let expected_ms = self.wall_ms.saturating_add(elapsed_ms);
         self.real_ms = real_ms;
@@ -122,10 +122,10 @@ impl Fence {
         self.change_from(was_stepped)
     }
 
-    /// Takes the wall clocks of the members: each minus this node's raw wall clock, milliseconds, 0
-    /// for this node included. The real wall clock is followed again if the lower median agrees
-    /// with it, and at least one other member does. The second condition matters with two members:
-    /// there the lower median is the earlier clock, which may be this node's own.
+    /// Records the offsets of the members' wall clocks from this node's raw wall clock, including 0
+    /// for this node. The fence follows the raw clock again if both the lower median and at least
+    /// one other member agree with it. The second condition matters with two members, where the
+    /// lower median may be this node's own clock.
     pub(super) fn ask(&mut self, offsets_ms: &[i64]) -> FenceChange {
         let agrees = |offset: i64| offset.unsigned_abs() <= STEP_MS;
         let not_alone = offsets_ms.iter().filter(|offset| agrees(**offset)).count() >= 2;
@@ -146,8 +146,8 @@ impl Fence {
     }
 
     /// Processes the kernel's report on a single node. The fence follows the wall clock again once
-    /// the kernel has continuously reported a synchronized clock for [`SYNCHRONISED_MS`] and the
-    /// step has not changed in that time.
+    /// the kernel has continuously reported a synchronized clock for [`SYNC_DURATION_MIN_MS`] and
+    /// the step has not changed in that time.
     pub(super) fn ask_kernel(&mut self, synchronised: bool) -> FenceChange {
         self.median = None;
         if !synchronised || !self.stepped() || self.distrusted {
@@ -167,22 +167,22 @@ impl Fence {
         self.believe_if(now.ms_since(held.since) >= SYNCHRONISED_MS)
     }
 
-    /// Takes the time of a committed entry. It ends the distrust from the start if cluster time has
-    /// reached the real wall clock.
+    /// Records the time of a committed entry. A wall clock that was distrusted at startup is
+    /// accepted once cluster time catches up with it.
     pub(super) fn hear_committed(&mut self, moment_ms: u64) -> FenceChange {
         self.believe_if(self.distrusted && moment_ms.abs_diff(self.real_ms) <= STEP_MS)
     }
 
-    /// An operator confirms that the real wall clock is right.
+    /// Accepts the raw wall clock as correct, at an operator's request.
     pub(super) fn accept(&mut self) -> FenceChange {
         self.believe_if(true)
     }
 
-    /// Continues from `wall_ms`, or from the real wall clock if the two agree. Earlier readings do
-    /// not count.
+    /// Restarts from `wall_ms`, or from the raw wall clock if the two agree. Earlier readings are
+    /// discarded.
     pub(super) fn begin(&mut self, wall_ms: u64) -> FenceChange {
         let agrees = self.real_ms.abs_diff(wall_ms) <= STEP_MS;
-        // Otherwise a wrong clock could gain 5 s with each restart.
+        // Without this check, a fast clock could gain 5 s on each restart.
         let leads = (self.median).is_some_and(|it| self.real_ms > it.latest_ms(self.at));
         self.wall_ms = if agrees && !leads {
             self.real_ms
@@ -197,8 +197,8 @@ impl Fence {
         self.change_from(false)
     }
 
-    /// Cluster time was set back to `to_ms`. Follows the real wall clock if it agrees. Otherwise
-    /// continues from `to_ms`, or from the fenced wall clock if that is earlier.
+    /// Handles a clock recovery to `to_ms`. Follows the raw wall clock if it agrees. Otherwise
+    /// continues from `to_ms` or the fenced wall clock, whichever is earlier.
     pub(super) fn set_back(&mut self, to_ms: u64) -> FenceChange {
         let was_stepped = self.stepped();
         (self.distrusted, self.synchronised) = (false, None);
@@ -210,22 +210,22 @@ impl Fence {
         self.change_from(was_stepped)
     }
 
-    /// The fenced wall clock at the last reading, milliseconds since the Unix epoch.
+    /// Returns the fenced wall clock at the last reading, in Unix milliseconds.
     pub(super) fn wall_ms(&self) -> u64 {
         self.wall_ms
     }
 
-    /// The real wall clock at the last reading, milliseconds since the Unix epoch.
+    /// Returns the raw wall clock at the last reading, in Unix milliseconds.
     pub(super) fn real_ms(&self) -> u64 {
         self.real_ms
     }
 
-    /// Whether the real wall clock is not followed.
+    /// Returns whether the raw wall clock has diverged from the fenced one.
     pub(super) fn stepped(&self) -> bool {
         self.wall_ms.abs_diff(self.real_ms) > STEP_MS
     }
 
-    /// Why the real wall clock is not followed; `None` if it is.
+    /// Returns the reason that the raw wall clock is being ignored, if any.
     pub(super) fn disbelief(&self) -> Option<ClockRejection> {
         let why = if self.distrusted {
             ClockRejection::LongOutage
@@ -256,13 +256,14 @@ impl Fence {
     }
 }
 
-/// `a - b`, saturating.
+/// Returns `a - b`, saturating on overflow.
 pub(super) fn signed_diff(a: u64, b: u64) -> i64 {
     let magnitude = i64::try_from(a.abs_diff(b)).unwrap_or(i64::MAX);
     if a >= b { magnitude } else { -magnitude }
 }
 
-/// The median, or the lower one of two middle values; `None` if there are no values.
+/// Returns the median, using the lower middle value if the count is even. Returns `None` for an
+/// empty slice.
 #[must_use]
 pub fn lower_median(values: &[i64]) -> Option<i64> {
     let mut sorted = values.to_vec();
@@ -342,8 +343,8 @@ mod tests {
         }
     }
 
-    /// Lets `ms` milliseconds pass on a fence that is an hour behind its wall clock, with a report
-    /// of the kernel every second. Returns whether the fence followed the wall clock again.
+    /// Advances a fence that is an hour behind its wall clock by `ms`, with a kernel report every
+    /// second. Returns whether the fence accepted the step.
     fn runs(fence: &mut Fence, from_ms: u64, ms: u64, synchronised: bool) -> bool {
         let mut rejoined = false;
         for now in (from_ms..from_ms + ms).step_by(1_000) {
@@ -459,8 +460,8 @@ mod tests {
             }
         }
 
-        /// While the wall clock is not followed, the fenced one advances exactly with the boot
-        /// clock, however often it is read.
+        /// While the raw wall clock is ignored, the fenced clock advances exactly with the boot
+        /// clock, no matter how often it is read.
         #[test]
         fn elapsed_time_is_not_lost_between_readings(pauses_us in prop::collection::vec(0u64..3_000, 1..400)) {
             let mut fence = Fence::new(START, WALL);

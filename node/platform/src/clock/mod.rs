@@ -5,7 +5,8 @@
 //! time, and may be wrong. Cluster time ([`ClusterClock`]) determines what has expired. See
 //! guarantee G5.
 //!
-//! All waits go through [`wait`]. This module knows nothing of sessions, Raft or HTTP.
+//! All sleeps and timeouts go through [`wait`]. This module does not depend on sessions, Raft, or
+//! HTTP.
 
 mod cluster;
 mod fake;

@@ -1,4 +1,4 @@
-//! The clock that the other modules use.
+//! Reads this machine's boot clock and wall clock, and detects wall clock jumps.
 
 use super::fake::WallOffset;
 use super::{BootTime, ManualClock, system};
@@ -6,37 +6,33 @@ use crate::faults;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-/// The wall clock may advance by this much more or less than the boot clock between two readings.
-/// A larger step counts as a jump. Milliseconds.
+/// The wall clock has jumped if it drifts from the boot clock by more than this between two
+/// readings.
 pub(crate) const JUMP_MS: u64 = 100;
 
-/// The longest time between the two boot readings around a wall reading, microseconds. If it took
-/// longer, the thread was interrupted.
+/// If reading both clocks takes longer than this, the thread is assumed to have been preempted.
 const TOGETHER_US: u64 = 1_000;
-/// How many times an interrupted reading is tried.
 const READING_TRIES: usize = 4;
 
-/// Both clocks at one moment.
+/// A simultaneous reading of the boot clock and the wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClockReading {
-    /// The boot clock.
     pub boot: BootTime,
-    /// The raw wall clock, milliseconds since the Unix epoch.
+    /// The raw wall clock, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
-    /// How many jumps were counted so far. If the count has changed since a lease was gained, the
-    /// lease is void.
+    /// The number of jumps detected so far. A lease is invalid if this has changed since the lease
+    /// was acquired.
     pub jumps: u64,
 }
 
-/// The clocks of this machine. Clones are the same clock.
+/// This machine's boot clock and wall clock. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Clock(Arc<ClockParts>);
 
 #[derive(Debug)]
 struct ClockParts {
     source: ClockSource,
-    /// The wall clock minus the boot clock at the last reading, microseconds; `NEVER_READ` before
-    /// the first.
+    /// The wall clock minus the boot clock at the last reading, or `NEVER_READ`.
     ahead_us: AtomicI64,
     jumps: AtomicU64,
 }
@@ -46,13 +42,13 @@ const NEVER_READ: i64 = i64::MAX;
 #[derive(Debug)]
 enum ClockSource {
     System,
-    /// The system clocks, with a wall clock that a test has set wrong.
+    /// The system clocks, with a wall clock offset injected by a test.
     Wrong(WallOffset),
     Manual(ManualClock),
 }
 
 impl Clock {
-    /// The clock of the operating system.
+    /// Creates a clock backed by the operating system.
     #[must_use]
     pub fn system() -> Self {
         let offset_file = faults::enabled().and_then(|faults| faults.wall_offset_file.clone());
@@ -61,7 +57,7 @@ impl Clock {
         }))
     }
 
-    /// A clock for tests, and the handle that moves it.
+    /// Creates a test clock and a handle that controls it.
     #[must_use]
     pub fn manual() -> (Self, ManualClock) {
         let hands = ManualClock::new();
@@ -76,37 +72,36 @@ impl Clock {
         }))
     }
 
-    /// The boot clock: for measuring how long something takes.
+    /// Returns the boot time, for measuring durations.
     #[must_use]
     pub fn boot(&self) -> BootTime {
         self.0.source.boot()
     }
 
-    /// The raw wall clock, milliseconds since the Unix epoch; 0 for any time before it. Nothing may
-    /// be decided by it: use `ClusterClock`.
+    /// Returns the raw wall clock in Unix milliseconds, or 0 before the epoch. Don't base decisions
+    /// on this value; use `ClusterClock` instead.
     #[must_use]
     pub fn wall_ms(&self) -> u64 {
         self.0.source.wall_ms()
     }
 
-    /// Whether the kernel reports that its wall clock is synchronized, usually by NTP. Returns
-    /// `false` if the kernel provides no report.
+    /// Returns whether the kernel reports that its wall clock is synchronized, usually by NTP.
+    /// Returns `false` if the status is unavailable.
     #[must_use]
     pub fn synchronised(&self) -> bool {
         self.0.source.synchronised()
     }
 
-    /// Reads both clocks at one moment. `jumps` rises if the wall clock has stepped by over
-    /// `JUMP_MS` since the last reading, as after the pause of a virtual machine. A step back counts
-    /// too: a wall clock that was ahead may be set right at the end of a pause.
+    /// Reads both clocks. Increments `jumps` if the wall clock has stepped by more than
+    /// `JUMP_THRESHOLD_MS` since the last reading, as happens after a VM pause. Backward steps
+    /// count too, because a fast wall clock may be corrected when the VM resumes.
     #[must_use]
     pub fn reading(&self) -> ClockReading {
         let (boot, wall_ms) = self.0.source.both();
         let ahead_us = to_signed_us(wall_ms.saturating_mul(1000)) - to_signed_us(boot.0);
-        // Count the jump before storing the new difference; then no lock is needed. A second thread
-        // that reads at the same time either sees the jump itself, or finds the new difference, and
-        // then also the raised count. Both threads may count the same jump, but no thread misses
-        // it.
+        // Counting the jump before storing the new offset avoids a lock. A concurrent reader either
+        // detects the jump itself, or sees the new offset and therefore the new count. A jump may
+        // be counted twice, but it is never missed.
         let before = self.0.ahead_us.load(Ordering::SeqCst);
         if before != NEVER_READ && ahead_us.abs_diff(before) > JUMP_MS * 1000 {
             self.0.jumps.fetch_add(1, Ordering::SeqCst);
@@ -148,7 +143,8 @@ impl ClockSource {
         }
     }
 
-    /// Reads both clocks close together, so that an interrupted thread does not look like a jump.
+    /// Reads both clocks, and retries if the thread was preempted in between, because that would
+    /// look like a jump.
     fn both(&self) -> (BootTime, u64) {
         let mut before = self.boot();
         for _ in 1..READING_TRIES {
@@ -164,8 +160,8 @@ impl ClockSource {
     }
 }
 
-/// Converts microseconds. Values that do not fit become `i64::MAX - 1`, because `i64::MAX` is
-/// `NEVER_READ`. No real clock gets there.
+/// Converts to `i64`. Values that don't fit become `i64::MAX - 1`, because `i64::MAX` is reserved
+/// for `NEVER_READ`. Real clocks never reach this limit.
 fn to_signed_us(us: u64) -> i64 {
     i64::try_from(us).unwrap_or(i64::MAX - 1)
 }

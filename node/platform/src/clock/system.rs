@@ -6,54 +6,51 @@ use curfew_verifier::clock::{Clock, SystemClock};
 /// verifiers use the same value.
 pub use curfew_verifier::DRIFT_PPM;
 
-/// The boot clock.
 pub(super) fn boot() -> BootTime {
     BootTime(SystemClock.boot_us())
 }
 
-/// The wall clock, milliseconds since the Unix epoch; 0 for any time before it.
+/// Returns the wall clock in Unix milliseconds, or 0 before the epoch.
 pub(super) fn wall_ms() -> u64 {
     SystemClock.wall_ms()
 }
 
-/// Whether the kernel reports that its wall clock is synchronized. It stops doing so when the clock
-/// is set manually or has not been adjusted for a long time.
+/// Returns whether the kernel considers its wall clock synchronized. This becomes `false` when the
+/// clock is set manually or has not been adjusted for a long time.
 #[cfg(target_os = "linux")]
 pub(super) fn synchronised() -> bool {
     use rtime_clock::adjtime::{Timex, adjtimex};
-    // adjtimex(2): "5 TIME_ERROR: the system clock is not synchronized to a reliable server".
-    // Without modes, the call changes nothing.
+    // adjtimex(2): "5 TIME_ERROR: the system clock is not synchronized to a reliable server". With
+    // no mode bits set, the call is read-only.
     const TIME_ERROR: i32 = 5;
     adjtimex(&mut Timex::new()).is_ok_and(|state| state != TIME_ERROR)
 }
 
-/// macOS is for development only, so the kernel is not asked.
+/// Always returns `false`, because macOS is supported only for development.
 #[cfg(not(target_os = "linux"))]
 pub(super) fn synchronised() -> bool {
     false
 }
 
-/// Microseconds of `CLOCK_BOOTTIME` (on macOS, for development: the monotonic clock). It counts the
-/// time that the machine was suspended, and cannot be set. It has no meaning on another machine or
-/// after a restart of this one.
+/// A `CLOCK_BOOTTIME` reading in microseconds (macOS uses the monotonic clock instead). It includes
+/// time spent suspended and cannot be set. Values are not comparable across machines or reboots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct BootTime(pub u64);
 
 impl BootTime {
-    /// This moment plus `ms` milliseconds; saturates.
+    /// Adds `ms` milliseconds, saturating on overflow.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms.saturating_mul(1000)))
     }
 
-    /// Microseconds from `earlier` until this moment; 0 when `earlier` is later.
+    /// Returns the microseconds elapsed since `earlier`, saturating at 0.
     #[must_use]
     pub fn us_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Whole milliseconds from `earlier` until this moment, rounded down; 0 when `earlier` is
-    /// later.
+    /// Returns the whole milliseconds elapsed since `earlier`, saturating at 0.
     #[must_use]
     pub fn ms_since(self, earlier: Self) -> u64 {
         self.us_since(earlier) / 1000

@@ -1,10 +1,9 @@
-//! Simulates a whole cluster with manual clocks. The leader, the order of messages and the wrong
-//! wall clocks are random.
+//! Simulates a cluster with manual clocks. The leader, message order, and clock skew are
+//! randomized.
 //!
-//! The simulation stands in for `read_index.rs` and `upkeep/` in `consensus/src/raft/cluster/`.
-//! Members ask the leader for its read index and send their wall clocks with the request. The
-//! leader compares the wall clocks in its rounds, and writes the first entry once it knows the
-//! time.
+//! The simulation models the read-index and maintenance code in `consensus/src/raft/cluster/`.
+//! Members include their wall clocks in read-index requests. The leader compares the clocks in each
+//! round, and writes the first entry once it knows the time.
 
 use super::{Clock, ClusterClock, LeaderTime, ManualClock, STEP_MS};
 use curfew_model::domain::Timestamp;
@@ -12,24 +11,22 @@ use proptest::prelude::*;
 
 const HOUR_MS: i64 = 3_600_000;
 const DECADE_MS: i64 = 87_600 * HOUR_MS;
-/// The oldest reading of a member's wall clock that the leader uses, as in
-/// `consensus/src/raft/cluster/monitor.rs`; milliseconds.
+/// The maximum age of a clock report that the leader uses, as in the consensus crate.
 const HEARD_MAX_MS: u64 = 1_000;
 
 struct ClockedNode {
     clock: Clock,
     hands: ManualClock,
     time: ClusterClock,
-    /// How far its wall clock is ahead of the right time, milliseconds.
+    /// How far the wall clock is ahead of the true time.
     wrong_ms: i64,
-    /// What it last sent to the leader: its wall clock minus the right time, and when.
+    /// The skew that was last reported to the leader, and the time of that report.
     reported: Option<(i64, Timestamp)>,
 }
 
 struct ClockedNodes {
     nodes: Vec<ClockedNode>,
     leader: usize,
-    /// The right time.
     right: Timestamp,
     /// The stamp of the last entry.
     last_at: Option<Timestamp>,
@@ -62,7 +59,7 @@ impl ClockedNodes {
         self.nodes.iter().for_each(|node| node.hands.advance_ms(ms));
     }
 
-    /// NTP corrects the wall clock of a node.
+    /// Simulates NTP correcting a node's wall clock.
     fn correct(&mut self, id: usize) {
         let node = &mut self.nodes[id];
         node.hands.step_wall_ms(-std::mem::take(&mut node.wrong_ms));
@@ -82,7 +79,8 @@ impl ClockedNodes {
         self.nodes.iter_mut().for_each(|node| node.reported = None);
     }
 
-    /// The wall clocks reported to the leader, each minus the wall clock of `to`, in milliseconds.
+    /// Returns the wall clocks reported to the leader, as millisecond offsets from the clock of
+    /// `observer`.
     fn offsets(&self, to: usize) -> Vec<i64> {
         let heard = |(id, node): (usize, &ClockedNode)| match node.reported {
             _ if id == self.leader => Some(node.wrong_ms),
@@ -97,7 +95,7 @@ impl ClockedNodes {
             .collect()
     }
 
-    /// A member asks the leader for the read index.
+    /// Simulates a member's read-index request to the leader.
     fn ask(&mut self, id: usize) {
         if id == self.leader {
             return;
@@ -111,7 +109,7 @@ impl ClockedNodes {
         }
     }
 
-    /// The leader's round. It precedes each entry that the leader writes by itself.
+    /// Runs one leader round, which compares the clocks and writes an entry if needed.
     fn round(&mut self) {
         let (leader, offsets) = (&self.nodes[self.leader], self.offsets(self.leader));
         if self.nodes.len() == 1 {
@@ -136,13 +134,13 @@ impl ClockedNodes {
         self.nodes.iter().for_each(|node| node.time.applied(at, 0));
     }
 
-    /// How far this time is ahead of the right one, milliseconds.
+    /// Returns how far `at` is ahead of the true time.
     fn ahead_ms(&self, at: Timestamp) -> i64 {
         at.0.cast_signed() - self.right.0.cast_signed()
     }
 
-    /// Runs the cluster for `ms` milliseconds: every 100 ms each member asks the leader, then the
-    /// leader has its round.
+    /// Runs the cluster for `ms` milliseconds. Every 100 ms, each member requests the read index
+    /// and then the leader runs a round.
     fn run_ms(&mut self, ms: u64) {
         for _ in 0..ms / 100 {
             (0..self.nodes.len()).for_each(|id| self.ask(id));
@@ -281,7 +279,7 @@ proptest! {
         prop_assert!(cluster.last_at.is_some(), "all were heard");
     }
 
-    /// G5, for changing leaders, restarts and corrections by NTP in any order.
+    /// Checks G5 under any sequence of leader changes, restarts, and NTP corrections.
     #[test]
     fn one_wrong_clock_moves_no_time(
         size in prop_oneof![Just(3usize), Just(5)],

@@ -11,59 +11,51 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
-/// The time ended before the work was done. The work was dropped.
+/// The error returned when a future times out. The future is dropped.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("timed out")]
 pub struct TimedOut;
 
-/// The moment at which a wait ends.
+/// The instant at which a wait times out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Deadline(Instant);
 
 impl Deadline {
-    /// The moment `time` from now.
+    /// Creates a deadline `duration` from now.
     #[must_use]
     pub fn after(time: Duration) -> Self {
         Self(Instant::now() + time)
     }
 
-    /// Whether the moment has passed.
     #[must_use]
     pub fn has_passed(self) -> bool {
         Instant::now() >= self.0
     }
 }
 
-/// Returns after `time`.
 pub fn sleep(time: Duration) -> impl Future<Output = ()> + Send {
     tokio::time::sleep(time)
 }
 
-/// Blocks this thread for `time`. Do not call it on a thread of an async runtime.
+/// Blocks the current thread. Do not call this on an async runtime thread.
 pub fn sleep_thread(time: Duration) {
     std::thread::sleep(time);
 }
 
-/// Receives the next message of a channel. Blocks this thread for at most `time`.
+/// Receives the next message from a channel, blocking for at most `duration`.
 ///
 /// # Errors
-/// When no message came in time, or all senders are gone.
+/// If the wait times out or all senders have been dropped.
 pub fn receive<T>(from: &Receiver<T>, time: Duration) -> Result<T, RecvTimeoutError> {
     from.recv_timeout(time)
 }
 
-/// Runs `work` for at most `time`.
-///
-/// # Errors
-/// When the time ended first.
+/// Awaits `future` for at most `duration`.
 pub async fn timeout<W: IntoFuture>(time: Duration, work: W) -> Result<W::Output, TimedOut> {
     tokio::time::timeout(time, work).await.map_err(|_| TimedOut)
 }
 
-/// Runs `work` until `deadline` at most.
-///
-/// # Errors
-/// When the deadline passed first.
+/// Awaits `future` until it completes or `deadline` passes.
 pub async fn timeout_at<W: IntoFuture>(deadline: Deadline, work: W) -> Result<W::Output, TimedOut> {
     tokio::time::timeout_at(deadline.0, work)
         .await
@@ -74,8 +66,8 @@ pub async fn timeout_at<W: IntoFuture>(deadline: Deadline, work: W) -> Result<W:
 #[derive(Debug)]
 pub struct Ticks(Interval);
 
-/// Ticks at once, and then every `period`, which must not be zero. Missed ticks are not made up
-/// for.
+/// Creates a timer that ticks immediately and then every `period`, which must be nonzero. It does
+/// not catch up on missed ticks.
 #[must_use]
 pub fn ticks(period: Duration) -> Ticks {
     let mut interval = tokio::time::interval(period);
@@ -84,7 +76,7 @@ pub fn ticks(period: Duration) -> Ticks {
 }
 
 impl Ticks {
-    /// Waits for the next tick. If this future is dropped before the tick, no tick is lost.
+    /// Waits for the next tick. This method is cancel safe.
     pub async fn next(&mut self) {
         self.0.tick().await;
     }

@@ -11,10 +11,10 @@ use futures::{Stream, StreamExt as _, stream};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// How many sessions of one command are read at the same time. They share barriers.
+/// Maximum concurrent reads per command. Concurrent reads share a barrier.
 pub(crate) const TOGETHER_MAX: usize = 256;
 
-/// A command of a client whose API key is valid.
+/// A command from an authenticated client.
 #[derive(Clone, Copy)]
 pub(crate) struct CommandCall<'a> {
     pub(crate) store: StoredSessions<'a>,
@@ -22,14 +22,13 @@ pub(crate) struct CommandCall<'a> {
     pub(crate) words: Words<'a>,
 }
 
-/// What commands know about their connection.
+/// The connection state that commands can access.
 pub(crate) struct ConnectionFacts {
-    /// The number of the last `SELECT`.
+    /// The database chosen with `SELECT`.
     pub(crate) database: Cell<u16>,
     pub(crate) availability: Arc<Availability>,
 }
 
-/// A command's reply or error.
 pub(crate) type CommandReply = CommandResult<Reply>;
 
 impl<'a> CommandCall<'a> {
@@ -46,18 +45,18 @@ impl<'a> CommandCall<'a> {
         }
     }
 
-    /// Says why clients should use another node, if they should.
+    /// Returns an error if clients should use another node.
     pub(crate) fn check_availability(&self) -> CommandResult<()> {
         self.connection.availability.check(self.store.call.service)
     }
 
-    /// Cluster time.
+    /// Returns the cluster time.
     pub(crate) fn now(&self) -> Timestamp {
         self.store.call.now()
     }
 
-    /// Reads the sessions of all words after the name at the same time. Single reads are remembered
-    /// for the connection, and these are not.
+    /// Reads all of the command's keys concurrently, without adding them to the connection's recent
+    /// reads.
     pub(crate) fn find_all(&self) -> impl Stream<Item = Result<Option<StoredValue>, Problem>> {
         let mut store = self.store;
         store.read = None;
@@ -66,18 +65,17 @@ impl<'a> CommandCall<'a> {
             .buffered(TOGETHER_MAX)
     }
 
-    /// The key of the session. The number of words was checked before.
+    /// Returns the first argument. The arity has already been checked.
     pub(crate) fn key(&self) -> &'a [u8] {
         self.words.get(1).unwrap_or_default()
     }
 }
 
-/// Whether a word is this option. Clients write options in either case.
+/// Compares `arg` to `option`, ignoring case.
 pub(crate) fn is_option(word: &[u8], option: &str) -> bool {
     word.eq_ignore_ascii_case(option.as_bytes())
 }
 
-/// The number in a word.
 pub(crate) fn integer(word: &[u8]) -> CommandResult<i64> {
     exact_integer(word).ok_or(CommandError::NO_INTEGER)
 }

@@ -7,7 +7,7 @@ use curfew_model::command::AddToCounter;
 use curfew_model::domain::RefusalKind;
 use curfew_service::stored::StoredSessions;
 
-/// The longest beginning of a key that an error shows, bytes.
+/// The longest key prefix to include in an error.
 const SHOWN_MAX_BYTES: usize = 24;
 
 /// `INCR key`, `DECR key`, `INCRBY key n` and `DECRBY key n`
@@ -44,7 +44,7 @@ pub(crate) async fn add(
     })
 }
 
-/// What a key shows of its pattern. Its other parts may be data.
+/// Suggests a pattern for a key without revealing the parts that may be user data.
 fn hint(key: &[u8]) -> String {
     // Better Auth keys its counters by IP address and path, with the same prefix as its sessions.
     if key.windows(2).any(|it| it == b"|/") {
@@ -54,7 +54,7 @@ fn hint(key: &[u8]) -> String {
     let shown = &key[..key.len().min(SHOWN_MAX_BYTES)];
     let word_end = |from: usize| from + shown[from..].iter().take_while(|it| is_word(it)).count();
     let mut word = word_end(0);
-    // The counters `rack::attack:` begin like the sessions `rack:session:`.
+    // Include the next segment to distinguish `rack::attack:` counters from `rack:session:` keys.
     if shown[word..].starts_with(b"::") {
         word = word_end(word + 2);
     }

@@ -6,9 +6,9 @@ use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use curfew_service::stored::{Lifetime, StoredSessions};
 
-/// What `TTL` returns if the key does not exist.
+/// The `TTL` reply for a missing key.
 const NO_KEY: i64 = -2;
-/// What `TTL` returns for a session that lasts as long as the policy allows.
+/// The `TTL` reply for a key whose lifetime only the policy limits.
 const NO_EXPIRY: i64 = -1;
 
 /// `EXPIRE key s [NX | XX | GT | LT]`
@@ -114,16 +114,15 @@ async fn change(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
     Ok(is_changed.await?.into())
 }
 
-/// When `EXPIRE` may change the expiry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ExpiryRule {
-    /// `NX`: the session has no expiry of its own.
+    /// `NX`: the key has no expiration time.
     WithoutExpiry,
-    /// `XX`: it has one.
+    /// `XX`: the key has an expiration time.
     WithExpiry,
-    /// `GT`: the new one is later.
+    /// `GT`: the new expiration time is later.
     Later,
-    /// `LT`: the new one is earlier.
+    /// `LT`: the new expiration time is earlier.
     Earlier,
 }
 

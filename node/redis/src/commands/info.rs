@@ -8,8 +8,8 @@ use crate::reply::Reply;
 use curfew_service::scope::ApiScope;
 use curfew_telemetry::resident_memory_bytes;
 
-/// `INFO [section ..]`. The number of keys needs the section `keyspace` or `all`, so that clients get an
-/// answer while the cluster has no leader.
+/// `INFO [section ..]`. Keys are counted only for `keyspace` or `all`, so that a plain `INFO` works
+/// without a leader.
 pub(crate) async fn info(call: CommandCall<'_>) -> CommandReply {
     let names = |section: &str| call.words.from(1).any(|word| is_option(word, section));
     let names_all = names("all") || names("everything");
@@ -35,7 +35,7 @@ fn usual_sections(call: CommandCall<'_>) -> Vec<(&'static str, String)> {
         true => "0",
         false => "1\r\nloading_eta_seconds:1",
     };
-    // Clients and balancers that look for the master then choose another node.
+    // Reporting a replica role makes clients and load balancers choose another node.
     let role = match call.check_availability() {
         Ok(()) => "master",
         Err(_) => "slave\r\nmaster_link_status:down",

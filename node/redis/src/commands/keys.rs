@@ -8,11 +8,10 @@ use curfew_model::domain::{SESSION_KEY_MAX_BYTES, matches_pattern};
 use curfew_service::stored::ListedKey;
 use futures::TryStreamExt as _;
 
-/// How many keys the store is asked for at once.
 const PAGE_KEYS: usize = 1_000;
-/// The longest pattern, bytes. Matching takes its length times that of the key.
+/// Bounds the cost of matching, which is the pattern length times the key length.
 const PATTERN_MAX_BYTES: usize = 2 * SESSION_KEY_MAX_BYTES;
-/// After this many steps of matching at worst, other connections get their turn.
+/// The worst-case number of matching steps before yielding to other connections.
 const STEPS_MAX: usize = 2_000_000;
 /// The maximum number of keys in a `KEYS` reply.
 const ANSWER_MAX_KEYS: usize = 100_000;
@@ -26,7 +25,7 @@ pub(crate) async fn delete(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::Integer(i64::try_from(ended).unwrap_or(i64::MAX)))
 }
 
-/// `EXISTS key ..` and `TOUCH key ..`. A key counts as often as it is named.
+/// `EXISTS key ..` and `TOUCH key ..`. A repeated key is counted each time.
 pub(crate) async fn exists(call: CommandCall<'_>) -> CommandReply {
     if call.words.len() == 2 {
         let found = call.store.get(call.key()).await?;
@@ -124,7 +123,7 @@ pub(crate) async fn clear(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::OK)
 }
 
-/// `MEMORY USAGE key`: the bytes of the key and its value.
+/// `MEMORY USAGE key`: the combined size of the key and its value.
 pub(crate) async fn memory(call: CommandCall<'_>) -> CommandReply {
     let (subcommand, key) = (call.key(), call.words.get(2));
     let Some(key) = key.filter(|_| is_option(subcommand, "USAGE")) else {
@@ -161,7 +160,6 @@ async fn matching(pattern: &[u8], keys: Vec<ListedKey>) -> CommandResult<Vec<Rep
 struct ScanOptions<'a> {
     pattern: &'a [u8],
     count: usize,
-    /// The type that the client asks for.
     kind: Option<&'a [u8]>,
 }
 

@@ -5,7 +5,6 @@ use crate::error::{CommandError, CommandResult};
 use curfew_model::domain::Timestamp;
 use curfew_service::stored::Lifetime;
 
-/// How a command gives a time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TimeUnit {
     Seconds,
@@ -16,10 +15,9 @@ pub(crate) enum TimeUnit {
     UnixMilliseconds,
 }
 
-/// When a key is to expire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ExpiryTime {
-    /// The time has passed, so the session ends at once.
+    /// The time has passed, so the key is deleted immediately.
     Past,
     /// Milliseconds from now.
     After(u64),
@@ -28,7 +26,7 @@ pub(crate) enum ExpiryTime {
 }
 
 impl TimeUnit {
-    /// The unit that an option of `SET` or `GETEX` stands for.
+    /// Returns the unit of a `SET` or `GETEX` option.
     pub(crate) fn of_option(word: &[u8]) -> Option<Self> {
         [
             ("EX", Self::Seconds),
@@ -40,7 +38,7 @@ impl TimeUnit {
         .find_map(|(option, unit)| is_option(word, option).then_some(unit))
     }
 
-    /// The unit of a command such as `EXPIRE`.
+    /// Returns the unit of a command such as `EXPIRE`.
     pub(crate) fn of_command(name: &str) -> Option<Self> {
         match name {
             "EXPIRE" => Some(Self::Seconds),
@@ -86,7 +84,7 @@ impl TimeUnit {
 }
 
 impl ExpiryTime {
-    /// The lifetime for the store; `None` if the time has passed.
+    /// Returns `None` if the time has passed.
     pub(crate) fn lifetime(self) -> Option<Lifetime> {
         match self {
             Self::Past => None,
@@ -95,7 +93,6 @@ impl ExpiryTime {
         }
     }
 
-    /// Milliseconds from `now`.
     pub(crate) fn ms_from(self, now: Timestamp) -> u64 {
         match self {
             Self::Past => 0,

@@ -1,4 +1,4 @@
-//! The commands for sessions.
+//! Redis command handlers.
 
 pub(crate) mod call;
 mod counters;

@@ -7,14 +7,13 @@ use crate::reply::Reply;
 use bytes::Bytes;
 use curfew_model::domain::matches_pattern;
 
-/// The release of Redis whose commands and answers this listener follows. Clients choose commands by
-/// it.
+/// The emulated Redis version. Clients use it to decide which commands to send.
 pub(crate) const REDIS_VERSION: &str = "7.2.0";
 
 /// The highest slot of a Redis Cluster.
 const LAST_SLOT: i64 = 16_383;
 
-/// What `CONFIG GET` knows. Clients and tools ask for these before they start.
+/// Parameters that clients and tools read with `CONFIG GET` at startup.
 const PARAMETERS: [(&str, &str); 7] = [
     ("appendfsync", "always"),
     ("appendonly", "yes"),
@@ -25,7 +24,7 @@ const PARAMETERS: [(&str, &str); 7] = [
     ("timeout", "0"),
 ];
 
-/// `PING [text]`. Balancers and pools ask with it whether to use this node.
+/// `PING [text]`. Load balancers and connection pools use this as a health check.
 pub(crate) async fn ping(call: CommandCall<'_>) -> CommandReply {
     call.check_availability()?;
     match call.words.get(1) {
@@ -40,7 +39,7 @@ pub(crate) async fn echo(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::Bytes(Bytes::copy_from_slice(call.key())))
 }
 
-/// `SELECT n`: all numbers show the same sessions. The number is the label of later writes.
+/// `SELECT n`. All databases share the same keys; the number only labels later writes.
 pub(crate) async fn select(call: CommandCall<'_>) -> CommandReply {
     let number = u16::try_from(integer(call.key())?);
     let number = number.map_err(|_| CommandError::new("ERR DB index is out of range"))?;
@@ -48,9 +47,9 @@ pub(crate) async fn select(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::OK)
 }
 
-/// `ROLE`. A client checks with it what a Sentinel has said.
+/// `ROLE`. Clients use this to verify the master that a Sentinel reported.
 pub(crate) async fn role(call: CommandCall<'_>) -> CommandReply {
-    // A node that stops was named a moment ago, and still serves.
+    // A stopping node still serves, and a Sentinel may have just reported it as the master.
     if !call
         .connection
         .availability
@@ -65,7 +64,8 @@ pub(crate) async fn role(call: CommandCall<'_>) -> CommandReply {
     ]))
 }
 
-/// `CLUSTER SLOTS`: this node has all slots. So a client that knows no Sentinel can have several seeds.
+/// `CLUSTER SLOTS`. Every node claims all slots, so clients without Sentinel support can use
+/// several seed nodes.
 pub(crate) async fn cluster(call: CommandCall<'_>) -> CommandReply {
     if !is_option(call.key(), "SLOTS") {
         return Err(CommandError::new(
@@ -125,7 +125,7 @@ pub(crate) async fn config(call: CommandCall<'_>) -> CommandReply {
     Ok(Reply::Map(members.collect()))
 }
 
-/// `MODULE LIST`, `LATENCY LATEST` and `SLOWLOG GET`, which tools send: there are none.
+/// `MODULE LIST`, `LATENCY LATEST`, and `SLOWLOG GET`, which are always empty.
 pub(crate) async fn none(_: CommandCall<'_>) -> CommandReply {
     Ok(Reply::Array(Vec::new()))
 }

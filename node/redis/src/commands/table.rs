@@ -5,13 +5,11 @@ use super::{counters, expiry, hashes, info, keys, scripts, server, values};
 use crate::reply::Reply;
 use futures::future::LocalBoxFuture;
 
-/// A command.
 pub(crate) struct RedisCommand {
-    /// In capital letters.
+    /// The uppercase name.
     pub(crate) name: &'static str,
-    /// The number of words, with the name.
+    /// The minimum and maximum argument count, including the name.
     words: (usize, usize),
-    /// Whether it reads or changes sessions.
     is_for_sessions: bool,
     answer: for<'a> fn(CommandCall<'a>) -> LocalBoxFuture<'a, CommandReply>,
 }
@@ -20,7 +18,7 @@ const ANY: usize = usize::MAX;
 
 macro_rules! commands {
     ($( $name:literal $words:expr, $is_for_sessions:expr => $run:path; )+) => {
-        /// All commands, by name.
+        /// All commands, sorted by name.
         pub(crate) static COMMANDS: &[RedisCommand] = &[
             $( RedisCommand {
                 name: $name,
@@ -98,11 +96,12 @@ commands! {
     "TTL" (2, 2), true => expiry::seconds_left;
     "TYPE" (2, 2), true => keys::kind;
     "UNLINK" (2, ANY), true => keys::delete;
-    // Only in a transaction, where it does nothing: `EXEC` has compared the keys before.
+    // Reached only inside a transaction, where it is a no-op because `EXEC` has already checked the
+    // watched keys.
     "UNWATCH" (1, 1), false => server::accept;
 }
 
-/// Commands of Redis for other things than sessions.
+/// Redis commands that session stores don't need.
 const OTHERS: &str = "APPEND BITCOUNT BITFIELD BITOP BITPOS BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX \
     BZPOPMIN COPY DUMP EVALSHA_RO EVAL_RO FCALL FCALL_RO FUNCTION GEOADD GEODIST GEOHASH GEOPOS \
     GEORADIUS GEOSEARCH GETBIT GETRANGE GETSET HINCRBYFLOAT HSCAN HSTRLEN INCRBYFLOAT LINDEX LINSERT \
@@ -116,7 +115,6 @@ const OTHERS: &str = "APPEND BITCOUNT BITFIELD BITOP BITPOS BLMOVE BLMPOP BLPOP 
     ZREMRANGEBYRANK ZREMRANGEBYSCORE ZREVRANGE ZREVRANGEBYSCORE ZREVRANK ZSCAN ZSCORE ZUNIONSTORE";
 
 impl RedisCommand {
-    /// Whether it reads a session, and does nothing else.
     pub(crate) fn only_reads(&self) -> bool {
         matches!(
             self.name,
@@ -124,18 +122,17 @@ impl RedisCommand {
         )
     }
 
-    /// The command with this name, which must be in capital letters.
+    /// Looks up a command by its uppercase name.
     pub(crate) fn find(name: &str) -> Option<&'static Self> {
         let at = COMMANDS.binary_search_by(|command| command.name.cmp(name));
         at.ok().map(|at| &COMMANDS[at])
     }
 
-    /// Runs the command.
     pub(crate) async fn run(&self, call: CommandCall<'_>) -> CommandReply {
         (self.answer)(call).await
     }
 
-    /// Whether the command with so many words reads or changes only the session of its second word.
+    /// Whether a call with `arg_count` arguments accesses only the key in its first argument.
     pub(crate) fn is_for_one_session(&self, words: usize) -> bool {
         let is_for_others = [
             "DBSIZE", "EVAL", "EVALSHA", "FLUSHALL", "FLUSHDB", "KEYS", "MEMORY", "RENAME",
@@ -146,19 +143,16 @@ impl RedisCommand {
         self.is_for_sessions && !is_for_others && self.takes(words) && (!takes_keys || words == 2)
     }
 
-    /// Whether the command takes so many words.
     pub(crate) fn takes(&self, words: usize) -> bool {
         (self.words.0..=self.words.1).contains(&words)
     }
 }
 
-/// Whether Redis has this command for other things than sessions.
 pub(crate) fn is_for_others(name: &str) -> bool {
     OTHERS.split(' ').any(|it| it == name)
 }
 
-/// `COMMAND` and its subcommands. `COMMAND COUNT` and `COMMAND LIST` answer; the documentation that
-/// `redis-cli` asks for is empty.
+/// `COMMAND`. Only `COUNT` and `LIST` return data; `DOCS`, which `redis-cli` sends, is empty.
 async fn list(call: CommandCall<'_>) -> CommandReply {
     let asks_for = |what: &str| call.key().eq_ignore_ascii_case(what.as_bytes());
     Ok(if asks_for("COUNT") {

@@ -81,7 +81,7 @@ pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
     let (key, value) = (call.key(), value(call.words, 2));
     let put = async |store: StoredSessions<'_>, has_session| match options.lifetime {
         Some(lifetime) => store.put(key, value, lifetime, options.condition).await,
-        // The new value would expire at once.
+        // The new value would expire immediately.
         None if options.condition.holds(has_session) => store.remove(&[key]).await.map(|_| true),
         None => Ok(false),
     };
@@ -140,7 +140,7 @@ async fn set_for(call: CommandCall<'_>, unit: TimeUnit, command: &str) -> Comman
     Ok(Reply::OK)
 }
 
-/// `SET key value`, with a lifetime from another command.
+/// `SET key value`, with the lifetime from a following `EXPIRE`.
 pub(crate) async fn store_with(call: CommandCall<'_>, lifetime: Lifetime) -> CommandReply {
     call.store
         .put(
@@ -153,7 +153,7 @@ pub(crate) async fn store_with(call: CommandCall<'_>, lifetime: Lifetime) -> Com
     Ok(Reply::OK)
 }
 
-/// The value under a key, which must be no hash.
+/// Fails with `WRONGTYPE` if the key holds a hash.
 async fn string(store: StoredSessions<'_>, key: &[u8]) -> CommandResult<Option<StoredValue>> {
     match store.get(key).await? {
         Some(found) if found.is_hash() => Err(Problem::wrong_type().into()),
@@ -167,9 +167,8 @@ fn value(words: Words<'_>, at: usize) -> &[u8] {
 
 struct SetOptions {
     condition: Condition,
-    /// `None`: the time has passed already.
+    /// `None` if the expiration time has already passed.
     lifetime: Option<Lifetime>,
-    /// Whether to return the previous value.
     answers_earlier: bool,
 }
 
@@ -200,7 +199,7 @@ impl SetOptions {
     }
 }
 
-/// Reads an option such as `EX` with its time, or the option `without_time`, which has no unit.
+/// Parses either an option with a time, such as `EX 10`, or `flag`, which takes no value.
 fn read_expiry<'a>(
     option: &[u8],
     rest: &mut impl Iterator<Item = &'a [u8]>,
@@ -213,7 +212,7 @@ fn read_expiry<'a>(
     Ok((Some(unit), rest.next().ok_or(CommandError::SYNTAX)?))
 }
 
-/// Sets one of several options that exclude each other. The same one may come again.
+/// Sets one of several mutually exclusive options. Repeating the same option is allowed.
 fn set_exclusive_option<Kind: Copy + PartialEq, T>(
     option: &mut Option<(Kind, T)>,
     new: (Kind, T),
@@ -225,7 +224,7 @@ fn set_exclusive_option<Kind: Copy + PartialEq, T>(
     }
 }
 
-/// The lifetime in an option of `SET` or `GETEX`; `None` if its time has passed.
+/// Parses the positive time of a `SET` or `GETEX` option. Returns `None` if it has passed.
 fn positive_time(
     unit: TimeUnit,
     word: &[u8],

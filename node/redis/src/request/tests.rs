@@ -7,10 +7,9 @@ const LIMITS: RequestLimits = RequestLimits {
     words_max: 8,
 };
 
-/// A request as the reader returns it: its words, and the limit that it exceeds.
+/// A request's arguments and the limit that it exceeds, if any.
 type Read = (Vec<Vec<u8>>, Option<TooLarge>);
 
-/// Gives the reader these bytes in pieces, and collects all requests.
 fn read(sent: &[u8], piece: usize) -> Result<Vec<Read>, ProtocolError> {
     let (mut reader, mut found) = (RequestReader::default(), Vec::new());
     for piece in sent.chunks(piece) {

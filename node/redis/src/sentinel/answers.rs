@@ -17,8 +17,8 @@ impl Sentinel {
         let name = words.get(2).map(String::from_utf8_lossy);
         Ok(match (&*subcommand.to_ascii_uppercase(), name) {
             (b"GET-MASTER-ADDR-BY-NAME", Some(_)) => {
-                // Predis asks the next Sentinel only after IDONTKNOW, and redis-rb 4 only after nil. Of
-                // these two, only redis-rb writes the command in small letters.
+                // Predis tries the next Sentinel only after IDONTKNOW, and redis-rb 4 only after
+                // nil. Only redis-rb sends the command in lowercase.
                 let master = match self.master() {
                     Ok(master) => master,
                     Err(_) if words.name() == b"sentinel" => return Ok(Reply::value(None)),
@@ -48,7 +48,8 @@ impl Sentinel {
         })
     }
 
-    /// Without a master, a client must ask another Sentinel. A monitor asks for the quorum next.
+    /// If there is no master, clients get an error so that they try another Sentinel. Monitors get
+    /// a reply so that they go on to check the quorum.
     fn master_facts(&self, name: &str, is_monitor: bool) -> CommandReply {
         let mut facts = match self.master() {
             Err(_) if is_monitor => {
@@ -67,7 +68,8 @@ impl Sentinel {
         Ok(Reply::Map(facts))
     }
 
-    /// A node serves only while a majority of the voters works, so that is the quorum.
+    /// An available master implies a quorum, because a node serves only while a majority of voters
+    /// is up.
     fn check_quorum(&self) -> CommandReply {
         let has_sentinel = |it: &&RedisEndpoint| it.is_serving && it.sentinel.is_some();
         let usable = 1 + self.members().values().filter(has_sentinel).count();
@@ -98,8 +100,8 @@ impl Sentinel {
         ))
     }
 
-    /// Also those that are down. Only a monitor gets a flag for that: node-redis would forget them, and
-    /// have none left when this node fails.
+    /// Lists the other Sentinels, including those that are down. Only monitors see the down flag,
+    /// because node-redis would discard flagged Sentinels and have none left if this node fails.
     fn others(&self, is_monitor: bool) -> Vec<Reply> {
         let facts = |member: &RedisEndpoint| {
             let address = member.sentinel.as_deref()?;

@@ -18,7 +18,7 @@ use std::io;
 use std::pin::pin;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// The most channels and patterns of one connection.
+/// Maximum channels and patterns per connection.
 const SUBSCRIPTIONS_MAX: usize = 64;
 const LIMITS: RequestLimits = RequestLimits {
     words_max: SUBSCRIPTIONS_MAX + 1,
@@ -41,7 +41,7 @@ impl RespService for Sentinel {
                 biased;
                 event = events.recv() => match event {
                     Ok(event) => client.deliver(&event),
-                    // The client has missed events. It asks anew when it connects again.
+                    // The client has missed events, so make it reconnect and query again.
                     Err(_) => break,
                 },
                 read = stream.read_buf(requests.space()) => if read? == 0 {
@@ -66,17 +66,17 @@ impl RespService for Sentinel {
 #[derive(Default)]
 struct SentinelClient {
     version: ProtocolVersion,
-    /// Each with whether it is a pattern.
+    /// Pairs of `(is_pattern, name)`.
     subscriptions: BTreeSet<(bool, Bytes)>,
     out: BytesMut,
     has_quit: bool,
-    /// Whether it has the name that `redis_exporter` gives its connection.
+    /// Whether the client identified itself as `redis_exporter`.
     is_monitor: bool,
 }
 
 impl SentinelClient {
     fn answer(&mut self, sentinel: &Sentinel, id: i64, words: Words<'_>) {
-        // A client that has asked something may keep its connection.
+        // Mark the connection as used, so that it is not closed as idle.
         drop(InRequest::begin());
         let reply = match &*words.name().to_ascii_uppercase() {
             _ if words.refused().is_some() => Err(CommandError::new(
@@ -89,7 +89,7 @@ impl SentinelClient {
             b"SENTINEL" => sentinel.answer(words, self.is_monitor),
             b"HELLO" => self.hello(id, words),
             b"PING" => Ok(self.pong(words.get(1))),
-            // A Sentinel shows only addresses, so it checks no password.
+            // A Sentinel reveals only addresses, so it does not check passwords.
             b"AUTH" | b"SELECT" => Ok(Reply::OK),
             b"CLIENT" => {
                 self.is_monitor |= words.get(2) == Some(b"redis_exporter");
@@ -196,7 +196,8 @@ impl SentinelClient {
     }
 }
 
-/// `CLIENT subcommand`. After `OK` for an unknown one, some clients would expect further messages.
+/// `CLIENT subcommand`. Unknown subcommands must fail, because some clients would expect push
+/// messages after `OK`.
 fn client(id: i64, subcommand: &[u8]) -> CommandReply {
     if is_option(subcommand, "SETNAME") || is_option(subcommand, "SETINFO") {
         Ok(Reply::OK)

@@ -1,4 +1,4 @@
-//! What a Sentinel knows about the nodes, and the events by which it reports changes.
+//! Tracks the availability of members and publishes changes as Sentinel events.
 
 use crate::availability::host_and_port;
 use crate::connection::RedisService;
@@ -9,25 +9,25 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::broadcast;
 
-/// How many events may wait for a subscriber. A slower one loses its connection.
+/// Maximum queued events per subscriber. A subscriber that falls further behind is disconnected.
 const EVENTS_MAX: usize = 1_024;
 
-/// A message for subscribers.
 #[derive(Clone)]
 pub(super) struct SentinelEvent {
     pub(super) channel: &'static str,
     pub(super) text: String,
 }
 
-/// What the connections of a Sentinel share.
+/// State shared by a Sentinel's connections.
 pub(crate) struct Sentinel {
     pub(super) redis: Arc<RedisService>,
-    /// Its advertised address.
+    /// The Sentinel's advertised address.
     pub(super) address: String,
-    /// The names of the master in lists and events. A client that asks for one may use any name.
+    /// The master names used in listings and events. Lookups accept any name.
     pub(super) names: Vec<String>,
     pub(super) events: broadcast::Sender<SentinelEvent>,
-    /// What each other member has last said. One that is silent does not count as serving.
+    /// The last status reported by each other member. Unresponsive members are marked as not
+    /// serving.
     members: Mutex<BTreeMap<NodeId, RedisEndpoint>>,
 }
 
@@ -46,14 +46,13 @@ impl Sentinel {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says why clients should not use this node, if they should not.
+    /// Returns an error if clients should not use this node.
     pub(super) fn check(&self) -> CommandResult<()> {
         let node = self.redis.node.get().ok_or(CommandError::STARTING)?;
         self.redis.availability.check(node)
     }
 
-    /// The address that clients should use: this node's if it is serving, and otherwise that of any
-    /// member that is.
+    /// Returns this node's address if it is serving, and otherwise that of any member that is.
     pub(super) fn master(&self) -> CommandResult<String> {
         let own = self
             .check()
@@ -65,7 +64,7 @@ impl Sentinel {
         })
     }
 
-    /// Notes what a member has answered; `None` if it has not.
+    /// Records the result of polling a member. `None` means that it did not respond.
     pub(super) fn note(&self, id: NodeId, answer: Option<RedisEndpoint>) {
         let before = self.members().get(&id).cloned();
         let silent = before.clone().map(|member| RedisEndpoint {
@@ -83,7 +82,7 @@ impl Sentinel {
         }
     }
 
-    /// Sends the subscribers away from the node at this address.
+    /// Tells subscribers to fail over from the node at `address`.
     pub(super) fn report_down(&self, address: &str) {
         let (host, port) = host_and_port(address);
         self.publish("+sdown", |name| format!("master {name} {host} {port}"));
@@ -95,7 +94,7 @@ impl Sentinel {
         }
     }
 
-    /// Has the subscribers ask for the list of Sentinels again.
+    /// Prompts subscribers to refresh their list of Sentinels.
     fn report_up(&self, member: &RedisEndpoint) {
         let Some(sentinel) = &member.sentinel else {
             return;

@@ -9,13 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// How often a Sentinel looks at its own node.
 const ROUND: Duration = Duration::from_millis(50);
 /// The delay between a member's response and the next poll.
 const MEMBER_PAUSE: Duration = Duration::from_millis(200);
 /// How long a member can be unresponsive before it is considered down.
 const SILENCE_MAX_MS: u64 = 1_000;
-/// How often a node without a leader closes the connections of its clients.
+/// How often a leaderless node disconnects its clients.
 const DISMISSAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the Sentinel has stopped.
@@ -72,13 +71,13 @@ impl OwnNode {
             sentinel: Some(sentinel.address.clone()),
             is_serving,
         });
-        // Between two looks, a node can find its leader, get clients, and begin to stop.
+        // A node can find a leader, accept clients, and start shutting down between two checks.
         let may_have_served = self.was_serving || has_leader && !self.had_leader;
         (self.had_leader, self.was_serving) = (has_leader, is_serving);
         if may_have_served && !is_serving {
             sentinel.report_down(&availability.address);
         }
-        // Most clients ask a Sentinel again only when their connection has ended.
+        // Most clients query a Sentinel again only after losing their connection.
         let is_cut_off = node.is_some() && !has_leader;
         if is_cut_off
             && cluster.has_other_members() == Some(true)

@@ -17,10 +17,9 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_node::boot::banner";
 
-/// Milliseconds between two checks whether the node is ready.
 const CHECK_INTERVAL_MS: u64 = 20;
 
-/// The URL schemes of the HTTP listeners.
+/// The listeners' URL schemes.
 #[derive(Clone, Copy)]
 pub(super) struct Schemes {
     api: &'static str,
@@ -98,8 +97,8 @@ pub(super) async fn when_ready(
     }
 }
 
-/// The state shows a new cluster a moment before its signing keys are open. The entry counts as applied
-/// only after both, and the barrier of a single node does not wait for that.
+/// A new cluster appears in the state shortly before its signing keys are decrypted. A single
+/// node's barrier doesn't wait for the keys, so this also waits until the entry is fully applied.
 async fn is_serving(cluster: &Cluster) -> bool {
     let shown = {
         let state = cluster.view().read();
@@ -135,8 +134,7 @@ fn started(
         redis,
         sentinel,
     } = addresses;
-    // An operator who has opened the peer port to other machines expects to reach the API from
-    // there too.
+    // An operator who exposed the peer port probably expects the API to be reachable too.
     let why = |listener: SocketAddr| {
         if !peer.ip().is_loopback() && listener.ip().is_loopback() {
             "  (this machine only: TLS is off; use --tls for remote access)"
@@ -210,8 +208,7 @@ fn ready(
         }
     }
     text += next_step(cluster, addresses);
-    // With a certificate, only the operator knows the host name and the CA with which the examples
-    // would work.
+    // With TLS, the examples would need a host name and CA that only the operator knows.
     if schemes.api == "http" {
         text + &examples(addresses, &root_key.shell_source())
     } else {
@@ -219,7 +216,7 @@ fn ready(
     }
 }
 
-/// The next command on the way to the first application.
+/// Suggests the next setup step, unless an application already exists.
 fn next_step(cluster: &Cluster, addresses: ListenAddresses) -> &'static str {
     if cluster.view().read().applications().next().is_some() {
         return "";
@@ -233,8 +230,8 @@ fn next_step(cluster: &Cluster, addresses: ListenAddresses) -> &'static str {
     }
 }
 
-/// Three examples that work as pasted. The shell reads the stored key and sends it through a pipe,
-/// so that no list of processes shows the key. `--noproxy` keeps it away from proxies.
+/// Returns three copy-and-paste examples. The key is piped to curl to keep it out of the process
+/// list, and `--noproxy` keeps it away from proxies.
 fn examples(addresses: ListenAddresses, key: &str) -> String {
     let api = addresses.api;
     let curl =

@@ -1,5 +1,4 @@
-//! Opens the data directory: the store, the secrets and the key of this node. Then loads the
-//! sessions.
+//! Opens the store, secrets, and node key in the data directory, and loads the sessions.
 
 use super::BootError;
 use super::backups::tasks::change_tracking;
@@ -14,7 +13,7 @@ use curfew_store::{Opened, Store};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The data directory and what it holds besides the store.
+/// The data directory and the secrets stored in it.
 pub(super) struct DataDir {
     pub(super) path: PathBuf,
     pub(super) ring: Arc<SecretRing>,

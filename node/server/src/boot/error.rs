@@ -5,24 +5,20 @@ use curfew_store::OpenError;
 use curfew_telemetry as telemetry;
 use std::io::{self, ErrorKind};
 
-/// Why a node could not start. Each text is one sentence for the operator.
+/// A startup error, with a one-sentence message for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    /// The settings are invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// A port cannot be used.
     #[error(
         "cannot listen on {key} = \"{address}\": {cause}; change the address with {variable} or in the configuration file"
     )]
     Port {
-        /// The name of the setting.
+        /// The setting's name.
         key: &'static str,
-        /// Its value.
         address: String,
-        /// The error of the operating system.
         cause: io::Error,
-        /// The environment variable that changes the setting.
+        /// The environment variable that overrides the setting.
         variable: &'static str,
     },
     /// The data directory cannot be opened.
@@ -34,16 +30,14 @@ pub enum BootError {
     /// A secret could not be read or written.
     #[error("{0}")]
     Secret(String),
-    /// The settings are those of another cluster.
+    /// A setting conflicts with the cluster's value.
     #[error(
         "{key} is \"{own}\" in the settings, but \"{theirs}\" in the cluster: use the cluster's value, or remove the setting"
     )]
     OtherCluster {
-        /// The name of the setting.
+        /// The setting's name.
         key: &'static str,
-        /// Its value on this node.
         own: String,
-        /// Its value in the cluster.
         theirs: String,
     },
     /// The cluster did not admit this node.
@@ -52,7 +46,6 @@ pub enum BootError {
     /// The backup could not be restored.
     #[error("{0}")]
     Restore(String),
-    /// Raft could not start.
     #[error("Raft could not start: {0}")]
     Raft(String),
     /// A thread or a socket could not be created.
@@ -61,13 +54,13 @@ pub enum BootError {
 }
 
 impl BootError {
-    /// The exit code of a node that could not start. With 2, systemd does not start it again.
+    /// Returns the process exit code. systemd doesn't restart a node that exits with status 2.
     pub(super) fn exit_code(&self) -> u8 {
         if self.may_pass() { 1 } else { 2 }
     }
 
-    /// Whether a later start may succeed although nobody has changed the settings or the data
-    /// directory: another process may free the port or the disk.
+    /// Whether a restart may succeed without operator action, for example because another process
+    /// releases the port or frees disk space.
     fn may_pass(&self) -> bool {
         match self {
             Self::Port { cause, .. } | Self::Open(OpenError::Failed { cause, .. }) => !matches!(

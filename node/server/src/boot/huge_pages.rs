@@ -25,7 +25,7 @@ pub(super) fn postpone() {
     ARE_POSTPONED.store(are_postponed, Ordering::Relaxed);
 }
 
-/// Undoes [`postpone`] for as long as the state is large.
+/// Undoes [`suspend`] while the state is large.
 pub(super) async fn allow_while_large(disk: Health) {
     if !ARE_POSTPONED.load(Ordering::Relaxed) {
         return;
@@ -35,7 +35,7 @@ pub(super) async fn allow_while_large(disk: Health) {
         let rows_bytes = Stats::get(&disk.stats().rows_bytes);
         peak_bytes = peak_bytes.max(rows_bytes);
         let are_useful = match rows_bytes {
-            // Until the rows are loaded, only their file says how large they are.
+            // Until the rows are loaded, estimate their size from the tables file.
             0 => Stats::get(&disk.stats().tables_bytes) / 3 >= LARGE_ROWS_BYTES,
             _ => rows_bytes >= LARGE_ROWS_BYTES.max(peak_bytes / 4 * 3),
         };

@@ -21,14 +21,13 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_node::boot::issuing";
 
-/// The file in the data directory with the last certificate, its chain and its private key.
+/// Stores the latest certificate, its chain, and its private key in the data directory.
 const CERTIFICATE_FILE: &str = "tls.key";
-/// How often the node compares its certificate with the CAs and the clock.
+/// How often to check whether the certificate needs renewal.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Shows the certificate from before the restart, if there is one. Blocking.
+/// Installs the certificate saved before the restart, if any. Blocks.
 pub(super) fn show_kept(data_dir: &Path, listeners: &IssuedCertificate) {
     let path = data_dir.join(CERTIFICATE_FILE);
     let kept = match std::fs::read_to_string(&path) {
@@ -52,16 +51,16 @@ fn parse(pem: &str) -> Result<Certificate, String> {
     Certificate::from_pem(pem, pem).map_err(|error| format!("the certificate {error}"))
 }
 
-/// Keeps the certificate of this node current.
+/// Issues and renews this node's certificate.
 pub(super) struct Issuer {
     secrets: Arc<SecretRing>,
     node_id: NodeId,
     hosts: Vec<String>,
     data_dir: PathBuf,
     listeners: IssuedCertificate,
-    /// The certificate in use, and the CAs from which it was made.
+    /// The current certificate and the CA ring that issued it.
     current: Option<(NodeCertificate, CaRing)>,
-    /// Whether the data directory has them.
+    /// Whether `current` has been written to the data directory.
     is_kept: bool,
 }
 
@@ -89,7 +88,8 @@ impl Issuer {
             let cas = cluster.view().read().cas().cloned();
             let now = time_of_clients(&cluster);
             let failure = match cas {
-                // A node that catches up passes through older CAs than that of its last certificate.
+                // While catching up, the state may contain CAs older than the current
+                // certificate's.
                 Some(_) if !cluster.freshness().fresh && self.can_wait(now) => None,
                 Some(cas) => self.renew(cas, now).await.err(),
                 None => self.propose_new_ca(&cluster).await.err(),
@@ -107,7 +107,7 @@ impl Issuer {
         }
     }
 
-    /// Whether the listeners have a certificate that lasts for some weeks.
+    /// Whether the current certificate remains valid for several more weeks.
     fn can_wait(&self, now: Timestamp) -> bool {
         let current = self.listeners.current();
         current.is_some_and(|certificate| certificate.doubt(now).is_none())
@@ -123,7 +123,7 @@ impl Issuer {
         let (name, command) = (ca.name.clone(), Command::ChangeCa(CaChange::Create(ca)));
         let done = cluster.propose(random::command_id(), command).await;
         let done = done.map_err(|error| format!("the cluster cannot create its CA: {error}"))?;
-        // After a refusal, another node was faster.
+        // A rejection means that another node created the CA first.
         if !matches!(done.outcome, Outcome::Refused(_)) {
             tracing::info!(target: LOG_TARGET, ca = name, "the cluster has a new CA");
         }
@@ -138,8 +138,9 @@ impl Issuer {
             let certificate = parse(&issued.pem)?;
             let name = cas.signing.name.clone();
             (self.current, self.is_kept) = (Some((issued, cas)), false);
-            // With its first certificate the node is ready, and commands then need `ca.pem`. Later, the
-            // listeners come first: the new chain fits the old `ca.pem` too. A failure shows below.
+            // The first certificate makes the node ready, and the CLI then needs `ca.pem`, so save
+            // it first. Later certificates can be installed first because they also validate
+            // against the old `ca.pem`. A failed save is reported below.
             if self.listeners.current().is_none() {
                 let _ = self.keep().await;
             }
@@ -176,8 +177,8 @@ impl Issuer {
     }
 }
 
-/// Clients compare a certificate with their wall clocks, not with cluster time. So the wall clock of
-/// this node counts, unless it has stepped away from those of the members.
+/// Returns the time that clients will validate certificates against. This is the local wall clock,
+/// unless it has jumped and the other members disagree with it.
 fn time_of_clients(cluster: &Cluster) -> Timestamp {
     let wall = Timestamp(cluster.clock().wall_ms());
     if cluster.clock_disbelief().is_some() && cluster.members_agree_with_this_wall().is_err() {
@@ -186,8 +187,8 @@ fn time_of_clients(cluster: &Cluster) -> Timestamp {
     wall
 }
 
-/// Whether the data directory has the CA that clients should trust. Then the listeners have a
-/// certificate that fits it.
+/// Whether the trusted CA has been written to the data directory, which implies that the listeners
+/// have a matching certificate.
 pub(super) fn is_published(cluster: &Cluster, data_dir: &Path) -> bool {
     let cas = cluster.view().read().cas().cloned();
     let kept = std::fs::read_to_string(data_dir.join(CA_FILE));
@@ -211,7 +212,7 @@ mod tests {
         assert!(ca.expires_at > Timestamp(START_MS));
     }
 
-    /// Runs one round on each of these days. Returns the day on which the certificate then expires.
+    /// Runs a renewal check on each of `days`, and returns the certificate's expiry day after each.
     async fn expiries<const N: usize>(days: [u64; N], data_dir: &Path) -> [u64; N] {
         let secret = ClusterSecret::from_bytes(&[7; 32]).unwrap();
         let secrets = Arc::new(SecretRing::new(vec![secret]).unwrap());

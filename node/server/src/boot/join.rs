@@ -1,5 +1,5 @@
-//! `curfew join`: a new node asks the cluster to admit it, and stores what it receives. Afterwards
-//! it starts like any other node.
+//! `curfew join`: requests admission to a cluster and saves the returned secrets and settings. The
+//! node then starts normally.
 
 use super::ports::bind;
 use super::runtimes::aside;
@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "curfew_node::boot::join";
 
-/// Joins the cluster of an invitation. `config` was loaded with `flags`. Returns the settings of the
-/// new member.
+/// Joins the inviting cluster and returns the reloaded settings. `config` must have been loaded
+/// with `flags`.
 pub(super) async fn join(
     config: Config,
     flags: &Flags,
@@ -62,8 +62,8 @@ pub(super) async fn join(
     Ok(config)
 }
 
-/// Writes the file of [`Joined`] last: it shows that everything else is stored. A node that stops
-/// before that asks again, and gets the same answer.
+/// Saves the admission, writing [`JoinSettings`] last to mark completion. A node that crashes
+/// before then repeats its request and gets the same response.
 fn keep(
     data_dir: &Path,
     identity: &Identity,
@@ -101,7 +101,7 @@ fn keep(
     };
     kept.keep(data_dir)
         .map_err(|error| failed(data_dir.to_owned(), error))?;
-    // A former member may have had the address of this machine.
+    // A former member may have used this machine's address.
     let others = members
         .iter()
         .filter_map(|member| member.parse().ok())
@@ -118,8 +118,8 @@ fn keep(
     Ok(())
 }
 
-/// Checks the cluster secret in the settings. It has priority over the one that the cluster has
-/// given to this node, so both must match.
+/// Checks that the configured cluster secret matches the one received from the cluster, because the
+/// configured one takes precedence.
 fn check_secrets(config: &Config) -> Result<(), BootError> {
     let given =
         std::fs::read_to_string(config.node.data_dir.join(CLUSTER_SECRET_FILE)).unwrap_or_default();
@@ -135,11 +135,11 @@ fn check_secrets(config: &Config) -> Result<(), BootError> {
     ))
 }
 
-/// Finds the address at which the members can reach this node. `None` when the settings name it, or
-/// when the whole cluster is on this machine.
+/// Detects the peer address to advertise. Returns `None` if one is configured or the whole cluster
+/// runs on this machine.
 ///
 /// # Errors
-/// When other machines can reach this one at no address, or at several.
+/// Fails unless this machine has exactly one externally reachable address.
 pub fn address_for_members(
     config: &Config,
     code: &InvitationCode,
@@ -180,8 +180,7 @@ fn choose(addresses: &[IpAddr], route: Option<IpAddr>) -> Result<NodeAddress, Bo
     }
 }
 
-/// The addresses at which other machines may reach this one: the IPv4 addresses or, without any,
-/// the IPv6 addresses.
+/// Returns this machine's routable IPv4 addresses, or its IPv6 addresses if there are none.
 fn machine_addresses() -> std::io::Result<Vec<IpAddr>> {
     let mut found: Vec<IpAddr> = (getifaddrs().map_err(std::io::Error::from)?)
         .filter_map(|interface| {

@@ -62,14 +62,13 @@ impl Listener for EventListener {
         }
     }
 
-    /// Every thread that reads the state may panic from now on, so the line cannot wait until the
-    /// process ends.
+    /// Logs immediately instead of at exit, because any thread that reads the state may now panic.
     fn failed(&self, entry: &FailedEntry) {
         telemetry::fatal_and_last(entry);
     }
 }
 
-/// The opened signing keys. They are replaced whenever the replicated keyring changes.
+/// Reloads the decrypted signing keys whenever the replicated keyring changes.
 pub(super) struct SigningKeyWatch {
     view: View,
     ring: Arc<SecretRing>,
@@ -81,8 +80,8 @@ impl SigningKeyWatch {
         Self { view, ring, keys }
     }
 
-    /// Opens the current keyring. If that fails, the node has no keys: it still responds, but signs
-    /// and verifies nothing.
+    /// Decrypts the current keyring. On failure, the node keeps serving but cannot sign or verify
+    /// JWTs.
     pub(super) fn reload(&self) {
         let (keyring, typ) = {
             let state = self.view.read();

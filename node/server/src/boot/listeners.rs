@@ -27,12 +27,12 @@ impl Listeners {
         })
     }
 
-    /// Where the starting node reports its progress.
+    /// Returns a handle for reporting startup progress.
     pub(super) fn progress(&self) -> StartProgress {
         self.http.progress()
     }
 
-    /// Begins to serve requests, including on connections that are already open.
+    /// Starts serving requests, including on connections that are already open.
     pub(super) fn open(&self, deps: ApiDeps) {
         let service = self.http.open(deps);
         if let Some(redis) = &self.redis {

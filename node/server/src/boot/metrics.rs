@@ -1,4 +1,4 @@
-//! Metrics that are read from the parts of the node at each scrape.
+//! Metrics collected from the node's components on each scrape.
 
 use curfew_consensus::feed::Hub;
 use curfew_consensus::raft::{Cluster, OldCluster, Role};
@@ -30,7 +30,7 @@ pub(super) fn register(
     disk: Health,
 ) {
     let (raft, feed, seen) = (cluster.clone(), hub.clone(), actors.clone());
-    // Create the counters now: a counter that does not exist yet looks like one that is gone.
+    // Register the counters up front so that they report 0 instead of being absent.
     for name in [
         names::SESSIONS_STARTED_TOTAL,
         names::SESSIONS_REVOKED_TOTAL,
@@ -80,8 +80,8 @@ pub(super) fn register(
     });
 }
 
-/// Reports the replication lag of each peer. A peer to which this node does not replicate any more
-/// gets a lag of 0: a gauge keeps its last value, so an alert on it would never end.
+/// Records each peer's replication lag. Former peers are reset to 0, because a stale gauge would
+/// keep an alert firing forever.
 fn tell_lags(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>) {
     let lags: BTreeMap<_, _> = cluster.replication_lags().into_iter().collect();
     let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
@@ -92,7 +92,7 @@ fn tell_lags(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>) {
     }
 }
 
-/// Reports the stored sessions of each application that has had some since the start.
+/// Records stored session counts for every application seen since startup.
 fn tell_stores(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
     let (mut reported, state) = (
         reported.lock().unwrap_or_else(PoisonError::into_inner),
@@ -113,10 +113,10 @@ fn tell_stores(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
     }
 }
 
-/// A gauge with one label: its name, and the name and the value of the label.
+/// A gauge's metric name, label name, and label value.
 type Series = (&'static str, &'static str, String);
 
-/// Reports the providers and the webhooks. The gauges of removed ones go to 0, so that alerts end.
+/// Gauges of removed providers and webhooks are reset to 0 so that their alerts resolve.
 fn tell_logouts(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
     let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
     reported.values_mut().for_each(|value| *value = 0);

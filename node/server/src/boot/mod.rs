@@ -82,13 +82,13 @@ use tokio::sync::oneshot;
 
 const LOG_TARGET: &str = "curfew_node::boot";
 
-/// How long `/readyz` fails before the listeners stop accepting connections, milliseconds.
+/// How long `/readyz` fails before the listeners stop accepting connections.
 const DRAIN_NOTICE_MS: u64 = 300;
-/// How long the last entries of the audit log may take before the node stops without them, seconds.
+/// How long shutdown waits for pending audit log entries.
 const AUDIT_SECONDS: u64 = 2;
-/// How long Raft and the store may take to stop, seconds.
+/// How long shutdown waits for Raft and the store.
 const STOP_SECONDS: u64 = 3;
-/// How often a failed node looks whether its disk has the committed position, milliseconds.
+/// How often a failed node checks whether its commit index is durable.
 const COMMIT_MARK_CHECK_MS: u64 = 20;
 
 /// A running node.
@@ -106,15 +106,15 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node. Must be called on an actix system. The ports are bound before anything is
-    /// written, and respond from then on.
+    /// Starts a node. Must be called on an actix system. The listeners are started before anything
+    /// is written to disk.
     ///
     /// # Errors
     /// See [`BootError`]. After an error, no part of the node is left running.
     pub async fn start(config: Config, telemetry: Telemetry) -> Result<Self, BootError> {
         let issued = IssuedCertificate::default();
         let tls = read_certificates(config.clone(), issued.clone()).await?;
-        // A service that has taken over this node also has its ports.
+        // If a system service now runs this node, report that instead of the port conflict.
         let ports = Ports::bind(&config).or_else(|error| {
             config
                 .keeps_its_cluster()
@@ -164,7 +164,7 @@ impl Node {
         started
     }
 
-    /// Starts everything behind the listeners, and has the listeners serve it.
+    /// Starts the remaining components and connects them to the running listeners.
     async fn start_behind(
         listeners: Listeners,
         peer_listener: TcpListener,
@@ -214,8 +214,8 @@ impl Node {
             handshakes: handshakes.runtime().handle().clone(),
         };
         let cluster = start_cluster(&raft, parts).await?;
-        // Write the audit line of a restore only now. If the start fails before, the next start
-        // writes it.
+        // Log a restore only after Raft has started. If startup fails earlier, the next start logs
+        // it.
         recovery::restore::audit(&data_dir.path, cluster.cluster_id());
         let actors = Actors::start_up(
             cluster.clone(),
@@ -260,20 +260,18 @@ impl Node {
         })
     }
 
-    /// The addresses on which this node listens.
     #[must_use]
     pub fn addresses(&self) -> ListenAddresses {
         self.addresses
     }
 
-    /// The handle of this node to its cluster.
     #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Continues to answer requests for the configured time, while `/readyz` fails. So load
-    /// balancers choose another node before this one refuses connections.
+    /// Keeps serving for the configured delay while `/readyz` fails, so that load balancers switch
+    /// to another node before this one refuses connections.
     async fn serve_on(&self) {
         if !self.shutdown_delay.is_zero() {
             self.listeners.drain();
@@ -281,15 +279,14 @@ impl Node {
         }
     }
 
-    /// Stops cleanly: `/readyz` fails first, the leadership is transferred, running requests
-    /// finish, and the store is synced.
+    /// Shuts down gracefully: fails `/readyz`, transfers leadership, finishes in-flight requests,
+    /// and syncs the store.
     ///
     /// # Errors
-    /// When the store could not be synced.
+    /// Fails if the store cannot be synced.
     pub async fn stop(self) -> Result<(), String> {
         self.listeners.drain();
-        // Send the last-seen updates of the last second while the cluster still accepts them from
-        // this node.
+        // Flush pending last-seen updates while the cluster still accepts them from this node.
         self.actors.hurry();
         tokio::join!(
             self.cluster.drain(),
@@ -312,7 +309,7 @@ impl Node {
         silence_raft();
         let stopped =
             wait::timeout(Duration::from_secs(STOP_SECONDS), self.cluster.shutdown()).await;
-        // The current runtime would wait for a hanging upload before the process exits.
+        // Use the Raft runtime, because a hung upload on the current one would block process exit.
         let [raft, _] = &self.runtimes;
         let _ = raft.spawn(self.backups.flush()).await;
         stopped.unwrap_or_else(|_| {
@@ -323,7 +320,7 @@ impl Node {
     }
 }
 
-/// Reads the certificates with which the listeners begin.
+/// Loads the listeners' initial certificates.
 async fn read_certificates(
     config: Config,
     issued: IssuedCertificate,
@@ -337,7 +334,7 @@ async fn read_certificates(
     .await
 }
 
-/// Opens the signing keys. Also returns the listener that replaces them when the keyring changes.
+/// Decrypts the signing keys. Also returns a listener that reloads them when the keyring changes.
 fn open_signing_keys(
     view: &View,
     ring: &Arc<SecretRing>,
@@ -356,8 +353,8 @@ async fn start_cluster(runtime: &OwnRuntime, parts: Parts) -> Result<Cluster, Bo
         .map_err(BootError::Raft)
 }
 
-/// Starts the tasks that connect the cluster with the feed, the data directory and the settings. If
-/// an operator has left a clock request, first waits a few seconds until it is handled.
+/// Spawns the background tasks. If a clock recovery request is pending, waits up to a few seconds
+/// for it to complete.
 async fn start_tasks(
     runtime: &OwnRuntime,
     cluster: &Cluster,
@@ -378,7 +375,7 @@ async fn start_tasks(
     ));
 }
 
-/// Returns a channel that receives the reason when openraft or the store has failed.
+/// Returns a channel that receives the error if openraft or the store fails.
 fn watch_failures(
     runtime: &OwnRuntime,
     cluster: &Cluster,
@@ -402,8 +399,8 @@ fn watch_failures(
     died
 }
 
-/// Waits until the disk says which entries are committed. The store writes that twice a second, and
-/// `recover quorum --before` needs it for an entry that has ended the node.
+/// Waits until the commit index is durable. The store persists it twice a second, and
+/// `recover quorum --before` needs it to drop an entry that crashed the node.
 async fn wait_for_commit_mark(log: &Log) {
     let written = async {
         while log.promised() < log.committed() {
@@ -413,7 +410,7 @@ async fn wait_for_commit_mark(log: &Log) {
     let _ = wait::timeout(Duration::from_secs(STOP_SECONDS), written).await;
 }
 
-/// Makes the function that creates the first command of a cluster.
+/// Returns a function that builds a new cluster's `Init` command.
 fn make_init(config: &Config, data_dir: &DataDir) -> MakeInit {
     let (ring, root_key) = (data_dir.ring.clone(), data_dir.root_key.clone());
     let issuer = config.issuer_at_init();

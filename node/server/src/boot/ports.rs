@@ -1,4 +1,4 @@
-//! The sockets of the listeners. They are bound before anything is written.
+//! Binds the listening sockets, before anything is written to disk.
 
 use super::BootError;
 use crate::config::Config;
@@ -76,14 +76,9 @@ pub(super) fn bind(
 /// The addresses on which a node listens.
 #[derive(Clone, Copy, Debug)]
 pub struct ListenAddresses {
-    /// The API listener.
     pub api: SocketAddr,
-    /// The admin listener.
     pub admin: SocketAddr,
-    /// The peer listener.
     pub peer: SocketAddr,
-    /// The Redis listener, if it is on.
     pub redis: Option<SocketAddr>,
-    /// The Sentinel, if it is on.
     pub sentinel: Option<SocketAddr>,
 }

@@ -6,10 +6,10 @@ use curfew_consensus::raft::Cluster;
 use curfew_platform::clock::wait;
 use std::time::Duration;
 
-/// How often the node looks for the file with the root API key.
+/// How often to check for the root API key file.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Notes the facts now. The future keeps them current.
+/// Records the readiness information and returns a future that keeps it up to date.
 pub(super) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = ()> + use<> {
     let (is_supervised, memory_bytes) = (
         config.node.supervised || has_known_supervisor(),
@@ -27,7 +27,8 @@ pub(super) fn watch(cluster: Cluster, config: &Config) -> impl Future<Output = (
     }
 }
 
-/// systemd, supervisord, or the runtime of a container. A shell may have inherited their variables.
+/// Detects systemd, supervisord, or a container runtime. Process IDs are checked too, because a
+/// shell may inherit systemd's variables.
 fn has_known_supervisor() -> bool {
     let (pid, parent) = (std::process::id(), std::os::unix::process::parent_id());
     let variable = |name| std::env::var(name).ok();
@@ -38,8 +39,8 @@ fn has_known_supervisor() -> bool {
     by_systemd || pid == 1 || variable("SUPERVISOR_ENABLED").is_some()
 }
 
-/// The memory of the machine, or the limit of a control group if that is lower. The service cannot
-/// read /proc/meminfo.
+/// Returns total memory or the cgroup limit, whichever is lower. The systemd service cannot read
+/// /proc/meminfo.
 #[cfg(target_os = "linux")]
 fn memory_bytes() -> Option<u64> {
     use std::fs::read_to_string;

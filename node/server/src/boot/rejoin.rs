@@ -11,8 +11,7 @@ use std::process::Command;
 
 const LOG_TARGET: &str = "curfew_node::boot::rejoin";
 
-/// Stores the new id, stops the node, and runs the same command again in this process. Returns only
-/// if that fails.
+/// Saves the new ID, stops the node, and re-executes the current command. Returns only on failure.
 pub(super) async fn start_again(node: Node, admitted: Admitted) -> u8 {
     let Admitted {
         node_id, members, ..

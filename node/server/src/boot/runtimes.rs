@@ -1,11 +1,11 @@
-//! The node's threads and runtimes other than actix's.
+//! Dedicated threads and runtimes that run alongside actix.
 
 use super::BootError;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-/// A runtime with one thread, for work that must not wait for other work. Dropping it does not wait
-/// for the tasks that still run.
+/// A single-threaded runtime for latency-sensitive work. Dropping it doesn't wait for running
+/// tasks.
 pub(crate) struct OwnRuntime(Option<Runtime>);
 
 impl OwnRuntime {

@@ -15,10 +15,10 @@ use std::sync::{Mutex, PoisonError};
 
 const LOG_TARGET: &str = "curfew_node::boot::secrets";
 
-/// Reads the secrets that the settings name. Without a cluster secret, a node that has no cluster
-/// yet generates one.
+/// Loads the configured secrets. A node that has no cluster yet generates a cluster secret if none
+/// is configured.
 ///
-/// `found` was read before anything was written.
+/// `node_secrets` must be read before anything is written to the data directory.
 pub(super) fn open(
     config: &Config,
     found: NodeSecrets,
@@ -79,10 +79,10 @@ pub(super) fn open(
     ))
 }
 
-/// The cluster secrets that the settings name; `None` if they name none. Writes nothing.
+/// Returns the configured cluster secrets, if any, without writing to disk.
 ///
 /// # Errors
-/// A secret is too short, or occurs twice.
+/// Fails if a secret is too short or duplicated.
 pub(super) fn given(found: &NodeSecrets) -> Result<Option<SecretRing>, BootError> {
     (!found.cluster.is_empty())
         .then(|| ring_of(&found.cluster))
@@ -100,8 +100,8 @@ fn ring_of(texts: &[Secret]) -> Result<SecretRing, BootError> {
     SecretRing::new(secrets.map_err(|error| refuse(&error))?).map_err(|error| refuse(&error))
 }
 
-/// The root API key, as far as this node has it. Only the node that forms the cluster generates
-/// one.
+/// This node's copy of the root API key, if it has one. Only the node that forms the cluster
+/// generates it.
 pub(super) struct OwnRootKey {
     file: PathBuf,
     from_environment: bool,
@@ -110,7 +110,7 @@ pub(super) struct OwnRootKey {
 }
 
 impl OwnRootKey {
-    /// The hash of the key, if the settings or an earlier start provided one.
+    /// Returns the key's hash, if the key was configured or previously generated.
     pub(super) fn hash_if_known(&self) -> Option<SecretHash> {
         self.known
             .lock()
@@ -119,7 +119,7 @@ impl OwnRootKey {
             .map(|key| tokens::hash_key(key.reveal()))
     }
 
-    /// The hash for the first command of a cluster. Generates and stores a key if there is none.
+    /// Returns the key's hash, first generating and saving a key if there is none.
     pub(super) fn for_init(&self) -> Result<SecretHash, String> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.is_none() {
@@ -135,7 +135,7 @@ impl OwnRootKey {
             .ok_or_else(|| "there is no root API key".to_owned())
     }
 
-    /// The key that this process has generated. Only the first call returns it.
+    /// Takes the key if this process generated it. Later calls return `None`.
     pub(super) fn take_made(&self) -> Option<Secret> {
         self.made
             .lock()
@@ -143,7 +143,7 @@ impl OwnRootKey {
             .take()
     }
 
-    /// The shell expression that reads the key.
+    /// Returns a shell expression that evaluates to the key.
     pub(super) fn shell_source(&self) -> String {
         if self.from_environment {
             "$CURFEW_ROOT_KEY".to_owned()
@@ -155,7 +155,7 @@ impl OwnRootKey {
         }
     }
 
-    /// Where an operator finds the key.
+    /// Describes where an operator can find the key.
     pub(super) fn place(&self) -> String {
         if self.from_environment {
             "environment variable CURFEW_ROOT_KEY".to_owned()
@@ -167,8 +167,7 @@ impl OwnRootKey {
 
 const NODE_KEY_FILE: &str = "node.key";
 
-/// Reads the key of this node, or generates it at the first start and stores it in the data
-/// directory.
+/// Loads the node key from the data directory, generating it on first start.
 pub(super) fn open_node_key(data_dir: &Path) -> Result<NodeKey, BootError> {
     let path = data_dir.join(NODE_KEY_FILE);
     let refuse = |why: &dyn std::fmt::Display| {
@@ -216,7 +215,7 @@ mod tests {
         SecretRing::new(vec![ClusterSecret::from_bytes(secret.as_bytes()).unwrap()]).unwrap()
     }
 
-    /// The first releases used the whole content of the file as the secret.
+    /// Early releases used the file's entire contents as the secret.
     #[test]
     fn upgraded_node_accepts_old_and_clean_secrets() {
         for text in [

@@ -1,4 +1,4 @@
-//! Runs a node or a sidecar, from its settings to the signal that stops it.
+//! Runs a node or sidecar until it receives a shutdown signal.
 
 use super::error::fail;
 use super::rejoin::start_again;
@@ -16,17 +16,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 const LOG_TARGET: &str = "curfew_node::boot::serve";
 
-/// What the command has given besides the settings.
+/// Command-line inputs that are not part of [`Config`].
 pub struct Launch {
-    /// The flags with which the settings were loaded.
+    /// The flags used to load the settings.
     pub flags: Flags,
     /// The invitation, if the node must first join a cluster.
     pub invitation: Option<InvitationCode>,
 }
 
-/// Runs a node until a signal stops it, for `curfew serve`, and for `curfew join` with an
-/// invitation. Returns the exit code: 0 stopped; 1 failed, and another start may help; 2 the
-/// settings or the data directory keep it from starting.
+/// Runs a node for `curfew serve` or `curfew join` until a signal stops it. Returns exit code 0
+/// after a clean shutdown, 1 if a restart may help, or 2 if the settings or data directory prevent
+/// startup.
 #[must_use]
 pub fn serve(config: Config, launch: Launch) -> u8 {
     #[cfg(target_os = "linux")]
@@ -41,8 +41,8 @@ pub fn serve(config: Config, launch: Launch) -> u8 {
         let started = tokio::select! {
             started = start(config, launch, telemetry) => started,
             signal = signals.next() => {
-                // Nothing has been promised to a client yet, and the store survives a process that
-                // ends at any moment.
+                // Exiting is safe because nothing has been acknowledged yet and the store tolerates
+                // crashes.
                 tracing::info!(target: LOG_TARGET, signal, "stopped before startup was complete");
                 return 0;
             }
@@ -98,12 +98,11 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
     };
     banner.abort();
     match ended {
-        // The store cannot be trusted any more, so nothing is flushed and the leadership is not
-        // transferred.
+        // The store can no longer be trusted, so skip the flush and the leadership transfer.
         Err(why) => fail(1, &why),
         Ok(signal) => {
             tracing::info!(target: LOG_TARGET, signal, "stopping");
-            // A second signal ends the delay.
+            // A second signal skips the delay.
             tokio::select! {
                 () = node.serve_on() => {}
                 _ = signals.next() => {}
@@ -119,8 +118,8 @@ async fn run(mut node: Node, mut signals: StopSignals, schemes: banner::Schemes)
     }
 }
 
-/// The signals that ask this process to stop. Register the handlers first: the kernel drops a
-/// signal to process 1 of a container that has no handler yet.
+/// Shutdown signal handlers. Register them early, because the kernel drops unhandled signals sent
+/// to a container's PID 1.
 pub struct StopSignals {
     term: Option<Signal>,
     int: Option<Signal>,
@@ -144,7 +143,7 @@ impl StopSignals {
         self
     }
 
-    /// Waits for the next signal. A signal that came since [`Self::listen`] counts too.
+    /// Returns the next signal received since [`Self::listen`], waiting if necessary.
     pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             () = received(&mut self.term) => "SIGTERM",
@@ -164,8 +163,8 @@ async fn received(signal: &mut Option<Signal>) {
     }
 }
 
-/// Runs a sidecar until a signal stops it, for `curfew verifier`. Returns the exit code: 0 stopped,
-/// 2 could not start.
+/// Runs a sidecar for `curfew verifier` until a signal stops it. Returns exit code 0 after a clean
+/// shutdown, or 2 if startup failed.
 #[must_use]
 pub fn serve_verifier(settings: SidecarSettings, log: &LogSettings) -> u8 {
     actix_rt::System::new().block_on(async move {
@@ -199,8 +198,7 @@ pub fn serve_verifier(settings: SidecarSettings, log: &LogSettings) -> u8 {
     })
 }
 
-/// Reports where the sidecar listens: as text on standard output or, if logs are JSON, as a log
-/// event.
+/// Prints the sidecar's address to standard output, or logs it if the log format is JSON.
 fn announce(address: SocketAddr, nodes: &str) {
     let version = env!("CARGO_PKG_VERSION");
     match telemetry::log_format() {

@@ -43,8 +43,7 @@ pub(super) fn feed_settings(config: &Config, shares: Shares) -> feed::FeedLimits
         node_id: config.node.id,
         heartbeat_ms: from.heartbeat_ms,
         subscriber_queue_max: count(from.subscriber_queue_max),
-        // The listener never closes streams to make room for other connections, so streams must not
-        // take all places.
+        // Streams are never evicted, so reserve a quarter of the connections for other clients.
         subscribers_max: count(from.subscribers_max).min(shares.api / 4 * 3),
         streams_per_key_max: count(from.streams_per_key_max),
     }
@@ -65,13 +64,13 @@ pub(super) fn api_settings(config: &Config) -> curfew_http::HttpSettings {
     }
 }
 
-/// The `redis` listener with its Sentinel, if they have sockets.
+/// Builds the Redis listener and its Sentinel, if enabled.
 pub(super) fn redis_listener(
     config: &Config,
     (redis, sentinel): (Option<TcpListener>, Option<TcpListener>),
     tls: Option<ListenerTls>,
 ) -> Option<RedisListener> {
-    // For port 0, the system has chosen the port.
+    // Use the bound address, because the configured port may be 0.
     let advertised = |socket: &TcpListener, address: &Option<NodeAddress>| {
         let bound = Listen(socket.local_addr().ok()?);
         Some(
@@ -97,7 +96,7 @@ pub(super) fn redis_listener(
     })
 }
 
-/// The threads that need open files.
+/// Counts the worker threads, each of which needs file descriptors.
 pub(super) fn workers(config: &Config) -> Workers {
     let sentinel = usize::from(config.sentinel.listen.is_some());
     let redis = config
@@ -126,7 +125,7 @@ pub(super) fn raft_settings(
     config: &Config,
     bound: ListenAddresses,
 ) -> Result<raft::ConsensusSettings, BootError> {
-    // For port 0, the system has chosen the port, and other nodes must learn the real one.
+    // If the configured port is 0, advertise the port that the OS assigned.
     let real = |advertised: String, bound: SocketAddr| {
         if advertised.ends_with(":0") {
             bound.to_string()
@@ -204,9 +203,8 @@ fn client_endpoints(config: &Config, api: String, bound: ListenAddresses) -> Cli
     }
 }
 
-/// How long an empty node listens for members that know its address, milliseconds. A leader tries
-/// to reach a silent member every 100 ms. If the machine was off, the current attempt may take 500
-/// ms.
+/// Returns how long an empty node waits to be contacted by an existing cluster. A leader retries an
+/// unresponsive member every 100 ms, and an attempt can take 500 ms if the machine was off.
 fn listening_ms(config: &Config) -> u64 {
     let address = config.peer_address();
     match config.tells_peer_address() && !address.as_str().ends_with(":0") {
@@ -220,11 +218,9 @@ pub(super) fn count(n: u64) -> usize {
     usize::try_from(n).unwrap_or(usize::MAX)
 }
 
-/// How often a node checks whether the issuer has changed, to store it for `curfew config check`.
 const FORMED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Logs once when the settings of this node do not match the cluster: its issuer, its audience or
-/// its root key.
+/// Logs once if this node's issuer, audience, or root key differs from the cluster's.
 pub(super) async fn watch_identity(cluster: Cluster, config: Config, root_key: Arc<OwnRootKey>) {
     while cluster.view().read().cluster().is_none() {
         wait::sleep(Duration::from_millis(100)).await;
@@ -246,9 +242,8 @@ pub(super) async fn watch_identity(cluster: Cluster, config: Config, root_key: A
     }
 }
 
-/// Stores the values with which `curfew config check` compares the settings, now and whenever the
-/// issuer changes. A failed write is tried again. Also notes whether this machine belongs to a
-/// cluster with others.
+/// Keeps the metadata that `curfew config check` reads up to date, retrying failed writes. Also
+/// records whether this machine belongs to a multi-node cluster.
 pub(super) async fn note_formed(cluster: Cluster, data_dir: PathBuf) {
     let (mut noted, mut has_warned, mut had_others) = (None, false, None);
     loop {
@@ -317,7 +312,7 @@ pub(super) fn note_member(data_dir: &Path, member: Option<(NodeId, ClusterId)>) 
     }
 }
 
-/// Checks that the settings do not contradict what the cluster cannot change.
+/// Checks the settings against the cluster's fixed properties.
 pub(super) fn check_cluster_settings(config: &Config, state: &State) -> Result<(), BootError> {
     let Some(facts) = state.cluster() else {
         return Ok(());

@@ -6,21 +6,20 @@ use std::path::Path;
 use std::str::FromStr;
 
 const SCHEME: &str = "s3://";
-/// The longest key that S3 accepts, bytes.
+/// The maximum key length that S3 accepts.
 const KEY_MAX_BYTES: usize = 1_024;
 
-/// Whether a path is an address of S3-compatible storage.
+/// Whether `path` starts with `s3://`.
 #[must_use]
 pub fn is_s3(path: &Path) -> bool {
     path.to_str().is_some_and(|text| text.starts_with(SCHEME))
 }
 
-/// A bucket, and the key of an object in it or the beginning of such keys.
+/// A bucket name and an object key or key prefix.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct S3Address {
-    /// The name of the bucket.
     pub bucket: String,
-    /// The key, without a slash at its ends. Empty for the whole bucket.
+    /// The key without leading or trailing slashes, or empty for the whole bucket.
     pub key: String,
 }
 
@@ -44,7 +43,7 @@ impl FromStr for S3Address {
     type Err = BucketError;
 
     fn from_str(text: &str) -> Result<Self, BucketError> {
-        // Credentials can stand before an @.
+        // Don't echo an address containing `@`, because it may include credentials.
         let shown = if text.contains('@') {
             "this".to_owned()
         } else {

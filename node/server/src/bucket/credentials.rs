@@ -1,4 +1,4 @@
-//! The credentials for S3-compatible storage, from the environment or from a file.
+//! Loads S3 credentials from the environment or a file.
 
 use super::BucketError;
 use object_store::aws::AwsCredential;
@@ -9,9 +9,7 @@ const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
 const PROFILE: &str = "AWS_PROFILE";
-/// The environment variable with the file for credentials.
 pub(super) const FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
-/// The largest file that is read, bytes.
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
 /// Reads an environment variable.
@@ -26,7 +24,7 @@ pub(super) fn find(
     environment: Environment<'_>,
 ) -> Result<AwsCredential, BucketError> {
     let found = found(file, environment)?;
-    // They are sent in headers.
+    // These values must be valid in HTTP headers.
     if [Some(&found.key_id), found.token.as_ref()]
         .into_iter()
         .flatten()

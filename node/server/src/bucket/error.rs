@@ -1,8 +1,8 @@
-//! The error for a bucket that cannot be used.
+//! The error type for S3 operations.
 
 use std::io;
 
-/// Why a bucket cannot be used. The text is for the operator.
+/// An S3 error with a message for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct BucketError {

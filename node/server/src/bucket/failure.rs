@@ -3,7 +3,7 @@
 use super::{BucketError, S3Address};
 use object_store::Error::{self, NotFound, PermissionDenied, Unauthenticated};
 
-/// The error of a request, with its cause in words if that is known.
+/// Converts a request error, explaining its cause if known.
 pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
     let text = error.to_string();
     let code = code(&text);
@@ -35,8 +35,7 @@ pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
         _ if let Some(cause) = network_failure(error) => {
             format!("{address} cannot be reached: {cause}")
         }
-        // After the status, the text has the body of the response, which may repeat what was
-        // signed.
+        // Strip the response body, which may echo the signed request.
         _ => {
             let text = text
                 .split('<')
@@ -49,13 +48,13 @@ pub(super) fn failed(address: &S3Address, error: &Error) -> BucketError {
     BucketError::with_kind(kind, message)
 }
 
-/// The error of the system, which the text of the library leaves out.
+/// Finds the underlying I/O error, which `object_store` omits from its message.
 fn network_failure(error: &Error) -> Option<&std::io::Error> {
     std::iter::successors(std::error::Error::source(error), |it| it.source())
         .find_map(|it| it.downcast_ref())
 }
 
-/// Whether the provider has refused the request, and may say why in the body of its response.
+/// Whether the provider rejected the request, in which case the response body may give the reason.
 pub(super) fn is_refusal(error: &Error) -> bool {
     let text = error.to_string();
     is_denied(error, &text) || has_status(&text, "400")
@@ -70,7 +69,7 @@ fn has_status(text: &str, status: &str) -> bool {
     text.contains(&format!("status code: {status}"))
 }
 
-/// The error code in the response of the provider, such as `AccessDenied`.
+/// Extracts an S3 error code, such as `AccessDenied`.
 fn code(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("<Code>")?;
     let (code, _) = rest.split_once("</Code>")?;

@@ -1,7 +1,7 @@
-//! Objects in S3-compatible storage, for backups. Only this module uses `object_store`.
+//! An S3 client for backups. Only this module uses `object_store`.
 //!
-//! The functions block, so call them on a thread that is allowed to. Each bucket has a dedicated
-//! runtime for its connections.
+//! All functions block, so don't call them from async tasks. Each bucket has a dedicated runtime
+//! for its connections.
 //!
 //! By default, `object_store` falls back to the cloud's metadata service if credentials are
 //! missing. To prevent that, this module signs the requests itself and does not open a bucket

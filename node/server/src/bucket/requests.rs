@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 const CONTENT_MD5: &str = "content-md5";
-/// The normal timeout for a response, to which the time for uploading the body is added.
+/// The base response timeout, excluding the time to upload the body.
 const RESPONSE_TIMEOUT_MS: u64 = 3_000;
 const UPLOAD_BYTES_PER_MS: u64 = 500;
 /// A POST starts or completes a multipart upload, which can be slow.
@@ -31,7 +31,7 @@ const POST_TIMEOUT_MS: u64 = 60_000;
 /// How many times the timeout can double.
 const DOUBLINGS_MAX: u32 = 3;
 
-/// Connects to the provider.
+/// Creates HTTP clients that sign their requests.
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     pub(super) credential: Arc<AwsCredential>,
@@ -58,8 +58,8 @@ struct SigningClient {
 }
 
 impl SigningClient {
-    /// Gives up on an unanswered request quickly, so that `object_store` retries it. Each timeout
-    /// doubles the next one until a response is fast again, so a slow provider still works.
+    /// Times out quickly so that `object_store` retries a stalled request. To support slow
+    /// providers, the timeout doubles after each expiry and resets after a fast response.
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let [parts, puts, others] = &self.doublings;
         let (doublings, response_ms) = match request.method().as_str() {
@@ -100,7 +100,7 @@ impl HttpService for SigningClient {
 }
 
 impl Connector {
-    /// Adds the checksum of the content, and the signature.
+    /// Adds the checksum and signature headers.
     async fn sign(&self, mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
         let (mut md5, mut sha256) = (Md5::new(), Context::new(&SHA256));
         let mut body = request.body().clone();
@@ -158,7 +158,7 @@ mod tests {
                 .and_then(|value| value.to_str().ok())
                 .unwrap_or_default()
         };
-        // The checksums of the text `abc`, from RFC 1321 and FIPS 180.
+        // Test vectors for `abc` from RFC 1321 and FIPS 180.
         assert_eq!(header(CONTENT_MD5), "kAFQmDzST7DWlj99KOF/cg==");
         assert_eq!(
             header("x-amz-content-sha256"),

@@ -1,9 +1,9 @@
-//! The runtime for the connections of a bucket.
+//! The runtime that drives a bucket's connections.
 
 use super::BucketError;
 use tokio::runtime::{Builder, Runtime};
 
-/// A task of another runtime may drop it.
+/// A runtime that is safe to drop from an async context.
 pub(super) struct BucketRuntime(Option<Runtime>);
 
 impl BucketRuntime {

@@ -1,4 +1,4 @@
-//! How to reach S3-compatible storage.
+//! S3 connection settings.
 
 use super::BucketError;
 use super::credentials::{self, Environment};
@@ -12,26 +12,23 @@ use std::time::Duration;
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// The upper limit for any wait. `requests.rs` sets a shorter timeout for each response.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
-/// How often, and for how long, a failed request is repeated.
 const RETRIES_MAX: usize = 4;
 const RETRY_MAX: Duration = Duration::from_secs(150);
 
-/// The settings that differ between providers. What is absent comes from the usual `AWS_`
-/// variables.
+/// Provider-specific settings. Unset values fall back to the standard `AWS_*` variables.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct S3Settings {
-    /// The URL of the provider. Without one: Amazon.
+    /// The provider's URL. Defaults to AWS.
     pub endpoint: Option<String>,
-    /// The region of the bucket.
     pub region: Option<String>,
-    /// Whether the endpoint may be plain http.
+    /// Whether to allow an unencrypted endpoint.
     pub allow_http: bool,
-    /// A file with credentials, in the format of `~/.aws/credentials`.
+    /// A file in the format of `~/.aws/credentials`.
     pub credentials_file: Option<PathBuf>,
 }
 
 impl S3Settings {
-    /// Completes the settings from the environment, and checks them.
+    /// Fills in missing settings from the environment and validates them.
     ///
     /// # Errors
     /// A setting or the credentials are missing or invalid.
@@ -39,7 +36,7 @@ impl S3Settings {
         &self,
         environment: Environment<'_>,
     ) -> Result<AmazonS3Builder, BucketError> {
-        // Secrets of Kubernetes often end with a line break.
+        // Kubernetes secrets often end with a newline.
         let environment = |name: &str| {
             environment(name)
                 .map(|value| value.trim().to_owned())
@@ -91,7 +88,7 @@ impl S3Settings {
                 credential: Arc::new(credentials),
                 region,
             })
-            // Google and others cannot delete several objects at once.
+            // Some providers, including Google, don't support bulk deletes.
             .with_disable_bulk_delete(true)
             .with_client_options(options)
             .with_retry(RetryConfig {
@@ -118,7 +115,7 @@ fn check(endpoint: &str, allow_http: bool) -> Result<(), BucketError> {
         _ => (false, ""),
     };
     let authority = rest.split('/').next().unwrap_or_default();
-    // The colons of an IPv6 address are before its bracket.
+    // A colon inside brackets belongs to an IPv6 address, not to a port.
     let port = authority
         .rsplit_once(':')
         .filter(|(_, port)| !port.ends_with(']'));

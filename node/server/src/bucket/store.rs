@@ -1,4 +1,4 @@
-//! A bucket: lists, reads and deletes objects.
+//! Lists, reads, writes, and deletes objects in a bucket.
 
 use super::failure::{failed, is_refusal};
 use super::runtime::BucketRuntime;
@@ -15,21 +15,19 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest pause in the middle of a download.
+/// How long a download may go without receiving data.
 const STALL_MAX: Duration = Duration::from_secs(30);
 
-/// An object in a bucket.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BucketObject {
-    /// The last part of its key.
+    /// The last segment of the key.
     pub name: String,
-    /// When it was written, Unix seconds by the clock of the provider.
+    /// Unix time in seconds, according to the provider's clock.
     pub written: u64,
-    /// Its size in bytes.
     pub bytes: u64,
 }
 
-/// A bucket. Clones share its connections.
+/// A client for one bucket. Clones share connections.
 #[derive(Clone)]
 pub struct Bucket {
     pub(super) store: Arc<AmazonS3>,
@@ -37,7 +35,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Opens the bucket of an address. Sends no request.
+    /// Creates a client for the bucket in `address`, without sending a request.
     ///
     /// # Errors
     /// A setting or the credentials are missing or invalid.
@@ -53,15 +51,15 @@ impl Bucket {
         })
     }
 
-    /// The length of an object, bytes; `None` if it does not exist.
+    /// Returns an object's size in bytes, or `None` if it doesn't exist.
     ///
     /// # Errors
-    /// The provider refuses the request or does not answer.
+    /// Fails if the provider rejects the request or doesn't respond.
     pub fn size(&self, address: &S3Address) -> Result<Option<u64>, BucketError> {
         let key = key(address)?;
         let found = self.runtime.block_on(async {
             match self.store.head(&key).await {
-                // The response to HEAD has no body, so only GET tells why it was refused.
+                // A HEAD response has no body, so retry with GET to learn why it was rejected.
                 Err(error) if is_refusal(&error) => {
                     self.store.get(&key).await.map(|found| found.meta)
                 }
@@ -75,10 +73,10 @@ impl Bucket {
         }
     }
 
-    /// The objects directly below an address.
+    /// Lists the objects directly under `prefix`.
     ///
     /// # Errors
-    /// As [`Bucket::size`].
+    /// See [`Bucket::size`].
     pub fn list(&self, below: &S3Address) -> Result<Vec<BucketObject>, BucketError> {
         let listed = self.list_level(below)?;
         let object = |found: object_store::ObjectMeta| {
@@ -91,10 +89,10 @@ impl Bucket {
         Ok(listed.objects.into_iter().filter_map(object).collect())
     }
 
-    /// The names of the prefixes directly below an address.
+    /// Lists the prefixes directly under `prefix`.
     ///
     /// # Errors
-    /// As [`Bucket::size`].
+    /// See [`Bucket::size`].
     pub fn list_prefixes(&self, below: &S3Address) -> Result<Vec<String>, BucketError> {
         let prefixes = self.list_level(below)?.common_prefixes;
         let names = prefixes.iter().filter_map(Path::filename);
@@ -107,10 +105,10 @@ impl Bucket {
             .map_err(|error| failed(below, &error))
     }
 
-    /// Deletes an object. One that does not exist counts as deleted.
+    /// Deletes an object if it exists.
     ///
     /// # Errors
-    /// As [`Bucket::size`].
+    /// See [`Bucket::size`].
     pub fn delete(&self, address: &S3Address) -> Result<(), BucketError> {
         match self.runtime.block_on(self.store.delete(&key(address)?)) {
             Ok(()) | Err(NotFound { .. }) => Ok(()),
@@ -118,10 +116,10 @@ impl Bucket {
         }
     }
 
-    /// Reads an object from its beginning.
+    /// Returns a reader that streams an object.
     ///
     /// # Errors
-    /// As [`Bucket::size`]; also if there is no such object.
+    /// Fails if the request fails or the object doesn't exist.
     pub fn read(&self, address: &S3Address) -> Result<impl Read + Send + use<>, BucketError> {
         let found = self
             .runtime
@@ -134,20 +132,20 @@ impl Bucket {
         })
     }
 
-    /// Writes a small object with one request. An existing one is replaced.
+    /// Creates or replaces a small object with a single request.
     ///
     /// # Errors
-    /// As [`Bucket::size`].
+    /// See [`Bucket::size`].
     pub fn put(&self, address: &S3Address, bytes: Vec<u8>) -> Result<(), BucketError> {
         let key = key(address)?;
         let put = self.runtime.block_on(self.store.put(&key, bytes.into()));
         put.map(drop).map_err(|error| failed(address, &error))
     }
 
-    /// Begins to write an object. It becomes visible when [`Upload::finish`] returns.
+    /// Starts a multipart upload. The object becomes visible when [`Upload::finish`] returns.
     ///
     /// # Errors
-    /// As [`Bucket::size`].
+    /// See [`Bucket::size`].
     pub fn write(&self, address: &S3Address) -> Result<Upload, BucketError> {
         let upload = self
             .runtime
@@ -191,7 +189,7 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::net::TcpListener;
 
-    /// A bucket of a provider that answers each request by its method.
+    /// Returns a client for a fake server whose response depends on the HTTP method.
     fn bucket(address: &S3Address, answer: fn(&str) -> &'static str) -> Bucket {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = Some(format!("http://{}", listener.local_addr().unwrap()));

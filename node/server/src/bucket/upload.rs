@@ -1,4 +1,4 @@
-//! Writes an object in parts. It becomes visible only when it is complete.
+//! Multipart uploads. An object becomes visible only when its upload completes.
 
 use super::failure::failed;
 use super::runtime::BucketRuntime;
@@ -7,13 +7,12 @@ use object_store::{MultipartUpload, WriteMultipart};
 use std::io::{self, Write};
 use std::sync::Arc;
 
-/// The length of a part, bytes. An object can have 10,000 parts.
+/// S3 allows up to 10,000 parts per object.
 const PART_BYTES: usize = 8 << 20;
-/// How many parts are sent at the same time. One more is being filled.
+/// Excludes the part that is still being buffered.
 const PARTS_AT_ONCE: usize = 2;
 
-/// An object that is being written. If this value is dropped before [`Upload::finish`], the
-/// provider deletes the parts.
+/// An upload in progress. Dropping it before [`Upload::finish`] aborts it.
 pub struct Upload {
     runtime: Arc<BucketRuntime>,
     address: S3Address,
@@ -33,10 +32,10 @@ impl Upload {
         }
     }
 
-    /// Sends the last part, and makes the object visible. An existing object is replaced.
+    /// Completes the upload, replacing any existing object.
     ///
     /// # Errors
-    /// The provider refuses a part or does not answer. Then there is no new object.
+    /// Fails if the provider rejects a part or doesn't respond, in which case no object is created.
     pub fn finish(mut self) -> Result<(), BucketError> {
         let Some(parts) = self.parts.take() else {
             return Ok(());
@@ -51,7 +50,7 @@ impl Upload {
 impl Write for Upload {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let parts = self.parts.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
-        // Wait for at most one part, so that only a bounded number of parts are in memory.
+        // Accept at most one part per call to bound memory use.
         let bytes = &bytes[..bytes.len().min(PART_BYTES)];
         let sent = self.runtime.block_on(async {
             parts.wait_for_capacity(PARTS_AT_ONCE).await?;
@@ -69,8 +68,8 @@ impl Write for Upload {
 impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(parts) = self.parts.take() {
-            // If this fails too, the provider keeps the parts, but shows no object. A lifecycle
-            // rule of the bucket can delete them.
+            // If the abort fails, the orphaned parts remain until a bucket lifecycle rule deletes
+            // them.
             let _ = self.runtime.block_on(parts.abort());
         }
     }

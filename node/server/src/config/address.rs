@@ -1,4 +1,4 @@
-//! The types of the addresses in the settings.
+//! Address types used in the settings.
 
 use curfew_consensus::raft::is_loopback;
 use serde::de::Error as _;
@@ -7,19 +7,17 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
-/// An address to listen on: an IP address and a port. Host names are not allowed, so that the node
-/// listens exactly where the settings say.
+/// An IP address and port to listen on. Host names are not allowed because they could resolve to an
+/// unintended interface.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Listen(pub SocketAddr);
 
 impl Listen {
-    /// The loopback address with this port.
     #[must_use]
     pub const fn loopback(port: u16) -> Self {
         Self(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
     }
 
-    /// Whether only this machine can reach the address.
     #[must_use]
     pub fn is_loopback(self) -> bool {
         self.0.ip().to_canonical().is_loopback()
@@ -53,33 +51,28 @@ impl<'de> Deserialize<'de> for Listen {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeAddress(String);
 
-/// The text is not an address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not host:port, such as 10.0.0.4:7402, node-4.example:7402 or [::1]:7402")]
 pub struct InvalidAddress(String);
 
 impl NodeAddress {
-    /// The address as it was written.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Whether the address always means this machine. Of the host names, this is known only for
-    /// `localhost`.
+    /// Whether the host is a loopback IP address or `localhost`.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         is_loopback(&self.0)
     }
 
-    /// The address of the peer listener at this IP address, with the default port.
     #[must_use]
     pub fn of_peer(ip: IpAddr) -> Self {
         Self(SocketAddr::new(ip, PEER_PORT).to_string())
     }
 
-    /// The address to listen on so that this address is reachable: the address itself if it is
-    /// loopback, otherwise all interfaces.
+    /// Returns the address to bind: this address if it is loopback, or all interfaces otherwise.
     #[must_use]
     pub(super) fn listener(&self) -> Listen {
         let (host, port) = self.parts();
@@ -92,7 +85,6 @@ impl NodeAddress {
         Listen(SocketAddr::new(interface, port))
     }
 
-    /// The same host with another port.
     #[must_use]
     pub fn with_port(&self, port: u16) -> Self {
         Self(format!("{}:{port}", self.parts().0))
@@ -104,7 +96,7 @@ impl NodeAddress {
         ip(self.parts().0).is_some_and(|ip| ip.is_unspecified())
     }
 
-    /// The host as a certificate names it: in lower case, and without brackets.
+    /// Returns the host as it appears in a certificate: lowercase and without brackets.
     #[must_use]
     pub(super) fn certified_host(&self) -> String {
         let host = self.parts().0;
@@ -130,7 +122,7 @@ impl FromStr for NodeAddress {
     }
 }
 
-/// Parses `node.advertise`; without a port, the address gets the default peer port.
+/// Parses an address whose port defaults to the peer port.
 pub(super) fn advertised(text: &str) -> Result<NodeAddress, InvalidAddress> {
     let with_port = || {
         if text.parse::<Ipv6Addr>().is_ok() {
@@ -144,7 +136,7 @@ pub(super) fn advertised(text: &str) -> Result<NodeAddress, InvalidAddress> {
         .map_err(|_| InvalidAddress(text.to_owned()))
 }
 
-/// Deserialises the setting `node.advertise`.
+/// Deserializes `node.advertise`.
 pub(super) fn deserialize_advertised<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<NodeAddress>, D::Error> {
@@ -153,7 +145,7 @@ pub(super) fn deserialize_advertised<'de, D: Deserializer<'de>>(
         .transpose()
 }
 
-/// Deserialises the setting `cluster.join`. Each address may lack its port, as in `node.advertise`.
+/// Deserializes `cluster.join`, in which ports are optional.
 pub(super) fn deserialize_members<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Vec<NodeAddress>, D::Error> {

@@ -1,4 +1,4 @@
-//! Reads the certificates of the listeners, and reads them again when their files change.
+//! Loads the listeners' certificates and reloads them when their files change.
 
 use super::error::{ConfigError, SettingProblem};
 use super::limits::CERTIFICATE_FILE_MAX_BYTES;
@@ -14,21 +14,18 @@ use std::path::{Path, PathBuf};
 
 /// The certificates of the listeners that use TLS.
 pub struct TlsOfListeners {
-    /// The certificate of the `api` listener.
     pub api: Option<ListenerTls>,
-    /// The certificate of the `admin` listener.
     pub admin: Option<ListenerTls>,
-    /// The certificate of the Redis and Sentinel listeners.
+    /// Shared by the Redis and Sentinel listeners.
     pub redis: Option<ListenerTls>,
 }
 
 impl Config {
-    /// Reads the certificate of each listener that has files. The other listeners with TLS get
-    /// `issued`.
+    /// Loads the configured certificate files. TLS listeners without files use `issued`.
     ///
     /// # Errors
-    /// A file is missing or has other content, other users can read the private key, or the key
-    /// does not belong to the certificate.
+    /// Fails if a file is missing or invalid, other users can read the private key, or the key
+    /// doesn't match the certificate.
     pub fn certificates(&self, issued: &IssuedCertificate) -> Result<TlsOfListeners, ConfigError> {
         let api = of_listener(
             "api",
@@ -68,7 +65,7 @@ impl Config {
     /// Reads `outbound.ca_file`.
     ///
     /// # Errors
-    /// Why the file cannot be used.
+    /// Fails if the file is unreadable or contains no certificate.
     pub fn outbound_cas(&self) -> Result<Option<String>, ConfigError> {
         let read = |file: &PathBuf| {
             let pem = read_public_file(file).and_then(|it| certificates_in(&it));
@@ -84,7 +81,7 @@ impl Config {
     }
 }
 
-/// `None` if neither file is set. [`Config::load`] refuses settings with only one of them.
+/// Returns `None` if neither file is set. [`Config::load`] rejects settings with only one.
 fn of_listener(
     section: &'static str,
     certificate: Option<&PathBuf>,
@@ -106,12 +103,11 @@ fn of_listener(
     }))
 }
 
-/// The certificate and key files of a listener.
 struct Files {
     section: &'static str,
     certificate: PathBuf,
     private_key: PathBuf,
-    /// The hash of the files when they were last read, or the error of that attempt.
+    /// The content hash or error from the last read.
     seen: Option<Result<Vec<u8>, String>>,
 }
 
@@ -188,7 +184,7 @@ fn hash(certificates: &str, private_key: &str) -> Vec<u8> {
     context.finish().as_ref().to_vec()
 }
 
-/// Reads a file of certificates, which other users may read too.
+/// Reads a certificate file without requiring private permissions.
 pub fn read_public_file(path: &Path) -> Result<Vec<u8>, String> {
     let unreadable = |error: std::io::Error| format!("cannot be read: {error}");
     let file = File::open(path).map_err(unreadable)?;
@@ -206,18 +202,18 @@ pub fn read_public_file(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-// Checks that a PEM file contains the expected certificate or private key. The errors name the
-// sections of the file but never quote it, because it may contain a private key.
+// PEM validation. Errors mention section labels but never quote the file, which may contain a
+// private key.
 
 const CERTIFICATE: &str = "CERTIFICATE";
 const PRIVATE_KEYS: [&str; 3] = ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"];
 const ENCRYPTED_KEY: &str = "ENCRYPTED PRIVATE KEY";
 /// This line marks an encrypted key in the older format (RFC 1421).
 const ENCRYPTED_HEADER: &str = "Proc-Type: 4,ENCRYPTED";
-/// The longest section name that an error repeats, bytes.
+/// The longest PEM label to include in an error.
 const LABEL_MAX_BYTES: usize = 40;
 
-/// Returns the text of a file with at least one certificate.
+/// Decodes a PEM file that must contain at least one certificate.
 pub fn certificates_in(bytes: &[u8]) -> Result<String, String> {
     let text = text(bytes, "openssl x509 -inform der -in FILE -out FILE.pem")?;
     if labels(&text).any(|label| label == CERTIFICATE) {
@@ -227,7 +223,7 @@ pub fn certificates_in(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Returns the text of a file with an unencrypted private key.
+/// Decodes a PEM file that must contain an unencrypted private key.
 fn private_key_in(bytes: &[u8]) -> Result<String, String> {
     let text = text(bytes, "openssl pkey -inform der -in FILE -out FILE.pem")?;
     if text.contains(ENCRYPTED_HEADER) || labels(&text).any(|label| label == ENCRYPTED_KEY) {
@@ -265,7 +261,6 @@ fn missing_pem_message(what: &str, label: &str, text: &str) -> String {
     }
 }
 
-/// The names of the sections.
 fn labels(text: &str) -> impl Iterator<Item = &str> {
     let is_label = |label: &&str| {
         label.len() <= LABEL_MAX_BYTES

@@ -11,7 +11,7 @@ use std::path::Path;
 use toml_edit::ser::ValueSerializer;
 use toml_edit::{DocumentMut, Item, TableLike};
 
-/// A configuration file that can be changed. A key is written as `section.name`.
+/// An editable configuration file. Keys have the form `section.name`.
 #[derive(Clone, Debug, Default)]
 pub struct SettingsDocument(DocumentMut);
 
@@ -38,10 +38,10 @@ impl SettingsDocument {
         Ok(document)
     }
 
-    /// Adds the flags that a data directory keeps, so that they outlast the loss of that directory.
+    /// Adds the flags saved in the data directory, so that they survive its loss.
     ///
     /// # Errors
-    /// They cannot be read.
+    /// Fails if the saved flags cannot be read.
     pub fn add_kept_flags(&mut self, data_dir: &Path) -> Result<(), ConfigError> {
         let kept =
             KeptFlags::read(data_dir).map_err(|error| refuse_file(data_dir, error.to_string()))?;
@@ -60,7 +60,7 @@ impl SettingsDocument {
             .try_fold(self.0.as_item(), |item, name| item.get(name))
     }
 
-    /// The value of a key, if it is a string.
+    /// Returns the value of `key` if it is a string.
     #[must_use]
     pub fn text(&self, key: &str) -> Option<&str> {
         self.item(key)?.as_str()

@@ -2,14 +2,13 @@
 
 use std::fmt;
 
-/// A problem with a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettingProblem {
     /// The key, as `section.key`; empty if the problem is not about one key.
     pub key: String,
     /// The origin of the value.
     pub source: String,
-    /// What is wrong, and which values are allowed.
+    /// Describes the problem and the allowed values.
     pub message: String,
 }
 
@@ -29,10 +28,10 @@ impl fmt::Display for SettingProblem {
     }
 }
 
-/// A configuration that cannot be used, with all its problems.
+/// All problems found in an invalid configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The problems; at least one.
+    /// Never empty.
     pub problems: Vec<SettingProblem>,
 }
 

@@ -5,25 +5,23 @@ use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// The units, the longest first, in seconds.
+/// Unit suffixes and their lengths in seconds, longest first.
 const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
 
-/// A length of time in whole seconds, at least one.
+/// A positive duration in whole seconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Interval(u64);
 
 impl Interval {
-    /// 24 hours.
     pub const DAY: Self = Self(86_400);
 
-    /// Its length in seconds.
     #[must_use]
     pub fn seconds(self) -> u64 {
         self.0
     }
 }
 
-/// Reads seconds, or a number with a unit.
+/// Parses a number with an optional unit, which defaults to seconds.
 impl FromStr for Interval {
     type Err = &'static str;
 
@@ -64,7 +62,7 @@ impl Serialize for Interval {
     }
 }
 
-/// Accepts a number too, because that is how an environment variable such as `3600` is read.
+/// Also accepts integers, because an environment variable such as `3600` is parsed as one.
 impl<'de> Deserialize<'de> for Interval {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct IntervalVisitor;

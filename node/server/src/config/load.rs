@@ -12,11 +12,10 @@ use figment::{Figment, Metadata, Profile, Provider};
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-/// The prefix of the environment variables for settings; other `CURFEW_*` variables are not
-/// settings.
+/// Only environment variables with this prefix are settings.
 const ENV_PREFIX: &str = "CURFEW__";
 const SEPARATOR: &str = "__";
-/// The environment variable that replaces `--config`.
+/// The environment variable equivalent of `--config`.
 pub(super) const CONFIG_VARIABLE: &str = "CURFEW_CONFIG";
 
 const ENV_SOURCE: &str = "environment variable";
@@ -26,7 +25,7 @@ const DEFAULT: &str = "default";
 /// The settings from command-line flags.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// `--config`: the configuration file. Without it, `CURFEW_CONFIG` can name one.
+    /// `--config`: the configuration file. Defaults to `CURFEW_CONFIG`.
     pub config: Option<PathBuf>,
     /// `--data-dir`: overrides `node.data_dir`.
     pub data_dir: Option<PathBuf>,
@@ -41,7 +40,7 @@ pub struct Flags {
 }
 
 impl Flags {
-    /// The flags that a node keeps for its next start.
+    /// Returns the flags that persist across restarts.
     #[must_use]
     pub fn kept(&self) -> KeptFlags {
         KeptFlags {
@@ -53,10 +52,10 @@ impl Flags {
 }
 
 impl Config {
-    /// Reads flags, environment and files, and checks the result. Writes nothing.
+    /// Loads and validates the settings from flags, environment variables, and files.
     ///
     /// # Errors
-    /// All problems, each with its key, its source and the allowed values.
+    /// Returns every problem, each with its key, source, and allowed values.
     pub fn load(flags: &Flags) -> Result<Self, ConfigError> {
         Self::load_with(flags, std::env::vars_os())
     }
@@ -64,7 +63,7 @@ impl Config {
     /// Like [`Config::load`], with the given environment.
     ///
     /// # Errors
-    /// As [`Config::load`].
+    /// See [`Config::load`].
     pub fn load_with(
         flags: &Flags,
         environment: impl Iterator<Item = (OsString, OsString)>,
@@ -94,13 +93,13 @@ impl Config {
         }
     }
 
-    /// Applies [`Self::open_listeners`] to settings from these layers.
+    /// Calls [`Self::expose_listeners`] for the listeners that `layers` leaves at their defaults.
     pub(super) fn open_listeners_of(&mut self, layers: &Figment) {
         self.open_listeners(|key| source_of(layers.find_metadata(key)) == DEFAULT);
     }
 }
 
-/// The configuration file that a flag or the environment names.
+/// Returns the path from `--config` or `CURFEW_CONFIG`.
 pub(super) fn config_file(flags: &Flags, environment: &[(OsString, OsString)]) -> Option<PathBuf> {
     let named = || {
         environment
@@ -111,7 +110,8 @@ pub(super) fn config_file(flags: &Flags, environment: &[(OsString, OsString)]) -
     flags.config.clone().or_else(named)
 }
 
-/// All sources of settings, each over the next: flags, environment, file, data directory, defaults.
+/// Combines all sources, from highest precedence to lowest: flags, environment, file, data
+/// directory, and defaults.
 pub(super) fn layers_of(
     flags: &Flags,
     environment: &[(OsString, OsString)],
@@ -143,7 +143,7 @@ pub(super) fn layers_of(
     Ok(layers.join(Serialized::defaults(Config::default())))
 }
 
-/// The settings of the environment, then those of the flags.
+/// Returns the environment overrides followed by the flag overrides.
 pub(super) fn given_settings(
     flags: &Flags,
     environment: &[(OsString, OsString)],
@@ -171,7 +171,6 @@ pub(super) fn given_settings(
     Ok(given)
 }
 
-/// The errors of values that have the wrong type.
 pub(super) fn refuse_values(error: figment::Error) -> ConfigError {
     ConfigError {
         problems: error.into_iter().map(problem).collect(),
@@ -198,9 +197,9 @@ fn with_joined(layers: Figment, data_dir: &Path) -> Result<Figment, ConfigError>
         .join(joined))
 }
 
-/// Replaces `cluster.peers` for a node that has joined. Its own entry becomes `peer.advertise` and
-/// `api.advertise`, and the others become `cluster.join`. The list itself cannot stay: it has the
-/// id from the settings, and the cluster may have given the node another id.
+/// Replaces `cluster.peers` for a node that has joined, because the cluster may have assigned it a
+/// different ID from the listed one. The node's entry becomes `peer.advertise` and `api.advertise`,
+/// and the other entries become `cluster.join`.
 fn with_own_addresses(
     mut layers: Figment,
     given: &impl Fn(&str, Value) -> GivenSetting,
@@ -242,7 +241,6 @@ fn file(path: &Path) -> Result<FileLayer, ConfigError> {
     })
 }
 
-/// The settings from a file.
 struct FileLayer {
     path: PathBuf,
     toml: figment::providers::Data<Toml>,
@@ -258,7 +256,7 @@ impl Provider for FileLayer {
     }
 }
 
-/// Returns the settings among the environment variables.
+/// Parses the `CURFEW__*` environment variables.
 pub(super) fn variables(
     environment: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Vec<GivenSetting>, ConfigError> {
@@ -328,7 +326,7 @@ impl Provider for GivenSetting {
     }
 }
 
-/// The origin of a value. Every layer except the defaults has a distinct name.
+/// Describes where a value came from. Every layer except the defaults has a distinct name.
 fn source_of(metadata: Option<&Metadata>) -> String {
     let Some(metadata) = metadata else {
         return DEFAULT.to_owned();
@@ -369,7 +367,7 @@ fn problem(error: figment::Error) -> SettingProblem {
     }
 }
 
-/// Translates the name of a Rust type for the operator.
+/// Converts a Rust type name to a user-friendly description.
 fn in_words(expected: &str) -> &str {
     match expected {
         "u64" => "a whole number",

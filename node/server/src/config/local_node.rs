@@ -11,36 +11,33 @@ use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf, absolute};
 
-/// The settings file of the service and of the Kubernetes manifest.
+/// The configuration file used by the systemd service and the Kubernetes manifest.
 pub const SYSTEM_FILE: &str = "/etc/curfew/curfew.toml";
 
-/// How commands reach the node on this machine.
+/// Connection details for the node on this machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalNode {
-    /// The listener for applications.
     pub api: LocalListener,
-    /// The address of `api` for clients on other machines, which its certificate names.
+    /// The advertised API address, which the certificate covers.
     pub api_address: NodeAddress,
-    /// The listener for operators.
     pub admin: LocalListener,
-    /// The file with the root API key, if this node has one.
+    /// The root API key file, which may not exist on this node.
     pub root_key_file: PathBuf,
-    /// The data directory.
     pub data_dir: PathBuf,
 }
 
-/// A listener as this machine reaches it.
+/// Connection details for a local listener.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocalListener {
-    /// Its address; loopback if it listens on all interfaces.
+    /// The bound address, or loopback if bound to all interfaces.
     pub address: SocketAddr,
-    /// The file with its certificate, if it speaks HTTPS.
+    /// The listener's certificate file, if configured.
     pub certificate_file: Option<PathBuf>,
-    /// The file with the cluster's CA, if that issues its certificate.
+    /// The cluster's CA file, if that CA issues the listener's certificate.
     pub ca_file: Option<PathBuf>,
 }
 
-/// The sections that say how to reach a node. Mistakes in the others do not matter here.
+/// The sections needed to connect to a node. Errors in other sections are ignored.
 #[derive(Deserialize)]
 struct Sections {
     node: NodeSettings,
@@ -50,11 +47,11 @@ struct Sections {
 }
 
 impl LocalNode {
-    /// Reads the environment and `config`. Without `config`, reads the file in `CURFEW_CONFIG`,
-    /// else `/etc/curfew/curfew.toml` if it exists.
+    /// Reads the environment and `config`, which defaults to `CURFEW_CONFIG` and then to
+    /// `/etc/curfew/curfew.toml` if that exists.
     ///
     /// # Errors
-    /// The file cannot be read, or a setting that matters here is wrong.
+    /// Fails if the file is unreadable or a connection setting is invalid.
     pub fn find(config: Option<&Path>) -> Result<Self, ConfigError> {
         Self::find_with(
             config,
@@ -112,17 +109,18 @@ impl LocalNode {
 }
 
 impl Flags {
-    /// The flags of a command for the node on this machine: with [`SYSTEM_FILE`] if [`LocalNode::find`] would read it.
+    /// Defaults `config` to [`SYSTEM_FILE`] under the same conditions as [`LocalNode::find`].
     ///
     /// # Errors
-    /// That file has a wrong setting.
+    /// Fails if the system file is invalid.
     pub fn for_local_node(self) -> Result<Self, ConfigError> {
         let environment: Vec<_> = std::env::vars_os().collect();
         with_system_file(self, &environment, Path::new(SYSTEM_FILE), Path::new("."))
     }
 }
 
-/// Adds the system's file, unless another is named, or the command is for the data of another node.
+/// Uses the system configuration file unless another file or a different node's data directory is
+/// selected.
 fn with_system_file(
     flags: Flags,
     environment: &[(OsString, OsString)],
@@ -150,7 +148,7 @@ fn with_system_file(
     }
 }
 
-/// The settings of these sections, and the defaults of all others.
+/// Loads the [`ConnectionSections`] and uses defaults for the rest.
 fn settings(flags: &Flags, environment: &[(OsString, OsString)]) -> Result<Config, ConfigError> {
     let layers = layers_of(flags, environment)?;
     let sections = layers.extract::<Sections>().map_err(refuse_values)?;

@@ -9,8 +9,8 @@ use std::ffi::OsString;
 use std::path::Path;
 
 impl Config {
-    /// The log format from the environment or the configuration file, as far as they are readable;
-    /// otherwise the default.
+    /// Reads the log format from the environment or configuration file, falling back to the
+    /// default.
     #[must_use]
     pub fn log_format(flags: &Flags) -> LogFormat {
         let environment: Vec<_> = std::env::vars_os().collect();
@@ -40,7 +40,7 @@ fn log_format(
         .unwrap_or(LogFormat::Human)
 }
 
-/// Returns the table `[log]` of a file that is not valid TOML elsewhere.
+/// Extracts the `[log]` table, even if the rest of the file is invalid TOML.
 fn log_table(text: &str) -> String {
     let table = text
         .split("\n[")

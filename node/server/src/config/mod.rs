@@ -1,9 +1,9 @@
-//! The settings of a node: reads them from flags, environment and file, and checks them.
+//! Loads and validates a node's settings.
 //!
 //! Flags override `CURFEW__SECTION__KEY`, which overrides the file, which overrides the defaults.
-//! Every error names the key, the origin of its value and the allowed values.
-//! `configs/reference.toml` documents every key; a test compares it with the defaults. This module
-//! opens no port, and writes only the small files that its callers ask it to keep.
+//! Every error includes the key, its source, and the allowed values. `configs/reference.toml`
+//! documents every key, and a test compares it with the defaults. This module never opens ports,
+//! and writes files only on request.
 
 mod address;
 mod certificates;

@@ -12,32 +12,30 @@ use curfew_model::domain::NodeTiming;
 use curfew_telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
 
-/// The `redis` and Sentinel ports that go with the default peer port.
+/// The Redis and Sentinel ports when the peer port is the default.
 const REDIS_PORT: u16 = 7406;
 const SENTINEL_PORT: u16 = 7407;
 
-/// All settings of a node. [`Config::load`] creates them; the default is what a node without a
-/// configuration file uses.
+/// A node's settings, as returned by [`Config::load`].
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The id of this node and the place of its data.
+    /// The node's ID and data directory.
     pub node: NodeSettings,
     /// The listener for applications, verifiers and proxies.
     pub api: ApiSettings,
     /// The listener for operators.
     pub admin: AdminSettings,
-    /// The listener for applications that keep their sessions in Redis.
+    /// The Redis-compatible listener.
     pub redis: RedisSettings,
-    /// The listener that tells these applications which node to use.
+    /// The listener that directs Redis clients to a node.
     pub sentinel: SentinelSettings,
     /// The listener for the other nodes.
     pub peer: PeerSettings,
-    /// The cluster that this node is part of.
     pub cluster: ClusterSettings,
     /// Elections, freshness and snapshots.
     pub raft: RaftSettings,
-    /// The policy of a cluster that this node forms.
+    /// The initial policy if this node forms a cluster.
     pub policy: PolicySettings,
     /// The revocation feed.
     pub feed: FeedSettings,
@@ -45,11 +43,11 @@ pub struct Config {
     pub actors: ActorsSettings,
     /// Disk and caches.
     pub store: StoreSettings,
-    /// Backups that this node makes by itself.
+    /// Scheduled backups and archiving.
     pub backup: BackupSettings,
-    /// Calls to login providers and the receivers of webhooks.
+    /// Requests to login providers and webhook endpoints.
     pub outbound: OutboundSettings,
-    /// The log on standard error.
+    /// Logging to standard error.
     pub log: LogSettings,
 }
 
@@ -63,7 +61,7 @@ impl Config {
             .unwrap_or_else(|| self.peer_listen().into())
     }
 
-    /// Whether the settings contain an address at which other nodes reach the peer listener.
+    /// Whether a peer address is explicitly configured.
     #[must_use]
     pub fn tells_peer_address(&self) -> bool {
         self.configured_peer_address().is_some() || self.peer.listen.is_some()
@@ -81,9 +79,9 @@ impl Config {
         self.peer.advertise.clone().or(own)
     }
 
-    /// The address of the peer listener: `peer.listen` if set. Otherwise, if the other nodes get an
-    /// address that is not loopback, the port of that address on all interfaces. Otherwise a
-    /// loopback address, with the port of `node.advertise` or 7402.
+    /// Returns `peer.listen` if set. Otherwise, a node with a non-loopback advertised address binds
+    /// that port on all interfaces, and any other node binds loopback with the `node.advertise`
+    /// port or 7402.
     #[must_use]
     pub fn peer_listen(&self) -> Listen {
         let of_address = match self.peer_entry() {
@@ -97,9 +95,8 @@ impl Config {
             .unwrap_or(Listen::loopback(PEER_PORT))
     }
 
-    /// Makes `api` and `admin` listen on all interfaces too, if `node.advertise` names an address
-    /// for other machines and the traffic is encrypted. A listener with an explicit address does
-    /// not change.
+    /// Binds `api` and `admin` to all interfaces if `node.advertise` is not loopback and their
+    /// traffic is encrypted. Explicit listen addresses are left unchanged.
     pub(super) fn open_listeners(&mut self, is_default: impl Fn(&str) -> bool) {
         let Some(advertise) = self
             .node
@@ -121,8 +118,8 @@ impl Config {
         }
     }
 
-    /// With `node.redis`, gives `redis` and the Sentinel an address if they have none. Their ports
-    /// follow the peer port, so that several nodes on one machine get different ones.
+    /// Assigns default Redis and Sentinel addresses if `node.redis` is set. The ports are offset
+    /// from the peer port so that nodes on the same machine don't collide.
     pub(super) fn switch_on_redis(&mut self) {
         if !self.node.redis {
             return;
@@ -144,8 +141,7 @@ impl Config {
         self.sentinel.listen.get_or_insert(sentinel);
     }
 
-    /// The issuer of a cluster that this node forms: `cluster.issuer` if set, otherwise the address
-    /// at which other machines reach the `api` listener.
+    /// Returns the issuer for a new cluster: `cluster.issuer`, or else the advertised API address.
     #[must_use]
     pub fn issuer_at_init(&self) -> String {
         let address = self.api_address();
@@ -160,8 +156,8 @@ impl Config {
         self.cluster.issuer.clone().unwrap_or_else(of_address)
     }
 
-    /// The address at which clients reach the `redis` listener or the Sentinel: its `advertise`, else
-    /// `listen`. For all interfaces, the host is that of the `api` listener or of the peer listener.
+    /// Returns the Redis or Sentinel address to give clients: `advertise` if set, otherwise
+    /// `listen`. A wildcard host is replaced with the API or peer host.
     #[must_use]
     pub fn address_for_clients(
         &self,
@@ -180,7 +176,7 @@ impl Config {
             .unwrap_or_else(|| listen.into())
     }
 
-    /// A warning for each path in `redis.user_fields` that can find no user.
+    /// Returns a warning for each path in `redis.user_fields` that cannot identify a user.
     pub fn field_warnings(&self) -> impl Iterator<Item = String> {
         self.redis.user_fields.iter().filter_map(|path| {
             let error = curfew_values::check_path(path).err()?;
@@ -190,13 +186,12 @@ impl Config {
         })
     }
 
-    /// The periodic tasks that this node does not run.
     #[must_use]
     pub fn disabled_tasks(&self) -> DisabledTasks {
         DisabledTasks::new(&self.node.disabled_tasks)
     }
 
-    /// The timing of this node, which limits the policies that it can follow.
+    /// Returns the timing settings that constrain which policies this node can support.
     #[must_use]
     pub fn node_timing(&self) -> NodeTiming {
         NodeTiming {

@@ -1,5 +1,4 @@
-//! The sections of the settings: `[node]` and `[cluster]`, the listeners, and the components
-//! of this node.
+//! The sections of the configuration file.
 
 use super::address::{deserialize_advertised, deserialize_members};
 use super::interval::Interval;
@@ -16,24 +15,23 @@ use std::path::PathBuf;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RaftSettings {
-    /// Interval between the leader's heartbeats, milliseconds.
+    /// Interval between the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// The minimum election timeout: how long a follower waits without hearing from a leader before
-    /// it starts an election, in milliseconds.
+    /// Minimum time a follower waits for a leader before starting an election.
     pub election_min_ms: u64,
-    /// The maximum election timeout, in milliseconds. A node that has had a leader first waits this
-    /// long.
+    /// Maximum election timeout. A node that recently had a leader waits this long first.
     pub election_max_ms: u64,
-    /// The leader transfers the leadership to a voter with a higher value.
+    /// Leadership is transferred to a voter with a higher priority.
     pub leader_priority: u64,
-    /// Interval between the checks that the node is fresh, milliseconds.
+    /// Interval between freshness checks.
     pub refresh_interval_ms: u64,
     /// Minimum number of new log entries before a snapshot.
     pub snapshot_min_entries: u64,
-    /// The same minimum as a percentage of the rows in the state. The larger of the two counts.
+    /// Snapshot threshold as a percentage of the state's rows. Applies if it exceeds
+    /// `snapshot_min_entries`.
     pub snapshot_state_share_percent: u64,
-    /// Number of log entries to keep below the last snapshot, so that a node that was briefly away
-    /// needs no snapshot.
+    /// Log entries retained behind the last snapshot, so that a node can catch up from a brief
+    /// outage without a snapshot.
     pub purge_keep_entries: u64,
 }
 
@@ -53,7 +51,6 @@ impl Default for RaftSettings {
 }
 
 impl RaftSettings {
-    /// Whether both election timeouts have their default values.
     #[must_use]
     pub fn has_default_elections(&self) -> bool {
         let default = Self::default();
@@ -61,8 +58,8 @@ impl RaftSettings {
             && self.election_max_ms == default.election_max_ms
     }
 
-    /// The longest time that a change of leader can take on a healthy network, milliseconds: the
-    /// lease, an election and a margin.
+    /// Returns the worst-case failover time on a healthy network: the leader lease, an election,
+    /// and a margin.
     #[must_use]
     pub fn leader_change_ms(&self) -> u64 {
         self.election_max_ms.saturating_mul(2).saturating_add(100)
@@ -73,14 +70,14 @@ impl RaftSettings {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct FeedSettings {
-    /// Interval between the heartbeats of each stream, milliseconds.
+    /// Interval between heartbeats on each stream.
     pub heartbeat_ms: u64,
-    /// Number of frames in the ring that all streams share. A stream that falls further behind
-    /// reads the retained revocations.
+    /// Capacity of the shared ring buffer, in frames. A stream that falls further behind catches up
+    /// from the retained revocations.
     pub subscriber_queue_max: u64,
-    /// Maximum number of streams on this node; more are refused with 503.
+    /// Maximum number of streams on this node. Additional streams get a 503.
     pub subscribers_max: u64,
-    /// Maximum number of streams per API key on this node; more are refused with 429.
+    /// Maximum number of streams per API key on this node. Additional streams get a 429.
     pub streams_per_key_max: u64,
 }
 
@@ -101,12 +98,11 @@ impl Default for FeedSettings {
 pub struct ActorsSettings {
     /// Number of threads that run session actors.
     pub workers: u64,
-    /// Maximum number of live session actors on this node; beyond that, the actor that was idle
-    /// longest is stopped.
+    /// Maximum number of live actors on this node. The least recently used actor is stopped first.
     pub live_max: u64,
     /// How long a session must be unused on this node before its actor stops.
     pub dormant_after_seconds: u64,
-    /// Maximum number of messages waiting for one actor; more requests are refused with 503.
+    /// Maximum number of queued messages per actor. Additional requests get a 503.
     pub mailbox_max: u64,
 }
 
@@ -131,7 +127,7 @@ pub struct StoreSettings {
     pub tables_cache_bytes: u64,
     /// Size of a reserve file, which the node deletes when the disk is full.
     pub ballast_bytes: u64,
-    /// Minimum free disk space; below it, writes are refused with 503 `disk_full`.
+    /// Writes fail with 503 `disk_full` when free space drops below this.
     pub free_space_floor_bytes: u64,
     /// Number of recent log entries to keep in memory.
     pub log_tail_entries: u64,
@@ -154,32 +150,27 @@ impl Default for StoreSettings {
     }
 }
 
-/// `[backup]`: backups that this node makes by itself.
+/// `[backup]`: scheduled backups and archiving.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BackupSettings {
-    /// The directory for the backups, or an address such as `s3://bucket/prefix`. `None`: the node
-    /// makes none by itself.
+    /// A directory or `s3://bucket/prefix` address. `None` disables automatic backups.
     pub directory: Option<PathBuf>,
-    /// The time from one backup to the next.
+    /// Interval between backups.
     pub every: Interval,
     /// How many of the newest backups to keep.
     pub keep: u64,
-    /// Whether to store a revocation log alongside the backups, so that a restore can keep active
-    /// sessions.
+    /// Whether to archive changes continuously, so that a restore can keep active sessions.
     pub revocations: bool,
-    /// The URL of the provider of S3-compatible storage.
+    /// The S3 provider's URL.
     pub s3_endpoint: Option<String>,
-    /// The region of the bucket.
     pub s3_region: Option<String>,
-    /// Whether the endpoint may be plain http.
+    /// Whether to allow an unencrypted endpoint.
     pub s3_allow_http: bool,
-    /// A file with credentials for the bucket.
     pub s3_credentials_file: Option<PathBuf>,
 }
 
 impl BackupSettings {
-    /// How to reach S3-compatible storage.
     #[must_use]
     pub fn s3(&self) -> S3Settings {
         S3Settings {
@@ -206,25 +197,25 @@ impl Default for BackupSettings {
     }
 }
 
-/// `[node]`: the id of this node and the place of its data.
+/// `[node]`: the node's ID and data directory.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeSettings {
-    /// The id of the node in its cluster, from 1; ids are never reused.
+    /// The node's ID in its cluster. IDs start at 1 and are never reused.
     pub id: NodeId,
-    /// The data directory; a relative path is relative to the working directory.
+    /// Relative paths are resolved against the working directory.
     pub data_dir: PathBuf,
-    /// The address of this machine for the other nodes. If set, the peer listener accepts
-    /// connections at it.
+    /// The address that other nodes use to reach this machine. Also determines the default peer
+    /// listen address.
     #[serde(deserialize_with = "deserialize_advertised")]
     pub advertise: Option<NodeAddress>,
-    /// Whether the `redis` listener and the Sentinel are on, also without a `listen` of their own.
+    /// Enables the Redis and Sentinel listeners even without an explicit `listen`.
     pub redis: bool,
-    /// Whether the cluster's CA gives this node its certificates.
+    /// Whether the cluster's CA issues this node's certificates.
     pub tls: bool,
-    /// How long the node still answers requests after the signal to stop, while `/readyz` fails.
+    /// How long the node keeps serving after a shutdown signal, while `/readyz` fails.
     pub shutdown_delay_seconds: u64,
-    /// Whether a supervisor that the node cannot detect restarts it after a crash or a reboot.
+    /// Declares that a supervisor restarts this node, for supervisors that cannot be detected.
     pub supervised: bool,
     /// The periodic tasks that this node does not run.
     pub disabled_tasks: Vec<PeriodicTask>,
@@ -252,8 +243,8 @@ pub struct ClusterSettings {
     /// The members that form the cluster, including this node. The list must be the same on all of
     /// them. If it is empty, this node forms a single-node cluster.
     pub peers: Vec<MemberAddresses>,
-    /// Peer addresses of members of an existing cluster. A new node waits to join that cluster; a
-    /// member looks there for nodes that have moved.
+    /// Peer addresses of an existing cluster. A new node waits to join it, and a member uses them
+    /// to find nodes that have moved.
     #[serde(deserialize_with = "deserialize_members")]
     pub join: Vec<NodeAddress>,
     /// The first issuer (`iss`) of a new cluster. Later, the value must match the current issuer or
@@ -261,32 +252,27 @@ pub struct ClusterSettings {
     pub issuer: Option<String>,
     /// The JWT `aud` for sessions that do not specify an audience. Fixed when the cluster forms.
     pub default_audience: Option<String>,
-    /// The file with the cluster secrets, one per line. The first one encrypts; all of them
+    /// A file containing one cluster secret per line. The first encrypts, and any of them can
     /// decrypt.
     pub secret_file: Option<PathBuf>,
-    /// The file with the root API key.
     pub root_key_file: Option<PathBuf>,
 }
 
-/// A member and its addresses.
+/// An entry in `cluster.peers`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberAddresses {
-    /// The id of the member.
     pub id: NodeId,
-    /// The address of its peer listener.
     pub peer: NodeAddress,
-    /// The address of its `api` listener.
     pub api: NodeAddress,
 }
 
 /// The default issuer of a cluster whose `api` address is loopback.
 pub(super) const ISSUER: &str = "http://127.0.0.1:7400";
-/// The default audience of a cluster without one in its settings.
 const DEFAULT_AUDIENCE: &str = "curfew";
 
 impl ClusterSettings {
-    /// The member with this id, if `peers` contains it.
+    /// Looks up a member in `peers`.
     #[must_use]
     pub fn member(&self, id: NodeId) -> Option<&MemberAddresses> {
         self.peers.iter().find(|member| member.id == id)
@@ -309,23 +295,20 @@ impl ClusterSettings {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ApiSettings {
-    /// The address to listen on.
     pub listen: Listen,
-    /// The address that other nodes and the CLI get for this listener; see
+    /// The address advertised to other nodes and the CLI. See
     /// [`Config::api_address`](super::Config::api_address) for the default.
     pub advertise: Option<NodeAddress>,
-    /// The largest request body, bytes; a larger one is refused with 413.
+    /// Larger request bodies are rejected with 413.
     pub body_max_bytes: u64,
-    /// The certificate with its chain (PEM). With a certificate and a private key, the listener
-    /// uses https.
+    /// The PEM certificate chain. Together with a private key, it enables HTTPS.
     pub certificate_file: Option<PathBuf>,
-    /// The private key of the certificate (PEM).
+    /// The PEM private key.
     pub private_key_file: Option<PathBuf>,
     /// Whether a proxy in front of the node terminates TLS. Without a proxy or a certificate, only
     /// a loopback address is allowed.
     pub behind_tls_proxy: bool,
-    /// Proxies in front of the node: their addresses and networks. If a request comes from such a
-    /// proxy, the node takes the address of the client from a header.
+    /// Addresses and networks of proxies that are trusted to report the client address in a header.
     pub trusted_proxies: Vec<IpNetwork>,
     /// Number of threads that handle HTTP requests.
     pub workers: u64,
@@ -350,19 +333,17 @@ impl Default for ApiSettings {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AdminSettings {
-    /// The address to listen on.
     pub listen: Listen,
-    /// The certificate with its chain (PEM). With a certificate and a private key, the listener
-    /// uses https.
+    /// The PEM certificate chain. Together with a private key, it enables HTTPS.
     pub certificate_file: Option<PathBuf>,
-    /// The private key of the certificate (PEM).
+    /// The PEM private key.
     pub private_key_file: Option<PathBuf>,
     /// Whether a proxy in front of the node terminates TLS. Without a proxy or a certificate, only
     /// a loopback address is allowed.
     pub behind_tls_proxy: bool,
     /// Like [`ApiSettings::trusted_proxies`], for this listener.
     pub trusted_proxies: Vec<IpNetwork>,
-    /// Whether `/metrics` needs no API key.
+    /// Whether `/metrics` is accessible without an API key.
     pub metrics_public: bool,
 }
 
@@ -379,37 +360,35 @@ impl Default for AdminSettings {
     }
 }
 
-/// `[outbound]`: calls to login providers and the receivers of webhooks.
+/// `[outbound]`: requests to login providers and webhook endpoints.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OutboundSettings {
-    /// Internal networks that the node may call, also without HTTPS.
+    /// Internal networks that the node may connect to, even without HTTPS.
     pub allow_networks: Vec<IpNetwork>,
-    /// CAs that the node trusts besides those of the operating system.
+    /// CAs to trust in addition to the system roots.
     pub ca_file: Option<PathBuf>,
 }
 
-/// `[redis]`: the listener for applications that keep their sessions in Redis.
+/// `[redis]`: the Redis-compatible listener.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RedisSettings {
-    /// The address to listen on. `None`: the listener is off.
+    /// `None` disables the listener.
     pub listen: Option<Listen>,
-    /// The address that clients get for this listener; see
+    /// The address advertised to clients. See
     /// [`Config::address_for_clients`](super::Config::address_for_clients) for the default.
     pub advertise: Option<NodeAddress>,
-    /// The certificate with its chain (PEM). With a certificate and a private key, clients must use
-    /// TLS.
+    /// The PEM certificate chain. Together with a private key, it makes TLS mandatory.
     pub certificate_file: Option<PathBuf>,
-    /// The private key of the certificate (PEM).
+    /// The PEM private key.
     pub private_key_file: Option<PathBuf>,
     /// Whether a proxy in front of the node terminates TLS. Without a proxy or a certificate, only
     /// a loopback address is allowed.
     pub behind_tls_proxy: bool,
     /// Number of threads that run commands.
     pub workers: u64,
-    /// Names under which the application keeps the user in a session, besides those that frameworks
-    /// use.
+    /// Session fields that identify the user, in addition to those of known frameworks.
     pub user_fields: Vec<String>,
 }
 
@@ -427,16 +406,16 @@ impl Default for RedisSettings {
     }
 }
 
-/// `[sentinel]`: the listener that tells Redis clients which node to use. It has the certificate of
-/// `[redis]`.
+/// `[sentinel]`: the listener that directs Redis clients to a node. It uses the `[redis]`
+/// certificate.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SentinelSettings {
-    /// The address to listen on. `None`: the listener is off.
+    /// `None` disables the listener.
     pub listen: Option<Listen>,
-    /// The address that clients get for this listener, like `redis.advertise`.
+    /// The address advertised to clients, like `redis.advertise`.
     pub advertise: Option<NodeAddress>,
-    /// The names under which the Sentinel lists the cluster.
+    /// The master names that the Sentinel reports.
     pub names: Vec<String>,
 }
 
@@ -457,7 +436,7 @@ pub struct PeerSettings {
     /// The address to listen on; see [`Config::peer_listen`](super::Config::peer_listen) for the
     /// default.
     pub listen: Option<Listen>,
-    /// The address that the other nodes get for this listener; see
+    /// The address advertised to other nodes. See
     /// [`Config::peer_address`](super::Config::peer_address) for the default.
     pub advertise: Option<NodeAddress>,
 }

@@ -7,12 +7,12 @@ use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use std::fmt;
 
-/// `[policy]`: a preset, and settings that differ from it.
+/// `[policy]`: a preset and its overrides.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicySettings(pub NamedSettings);
 
 impl Default for PolicySettings {
-    /// Names every setting, except those that are absent or come from the preset.
+    /// Sets every value that has a default independent of the preset.
     fn default() -> Self {
         let (policy, other) = (Policy::preset(Preset::Aal1), Policy::preset(Preset::Aal2));
         let mut settings = NamedSettings::default();
@@ -40,13 +40,11 @@ fn is_number(name: &str) -> bool {
 }
 
 impl PolicySettings {
-    /// The preset that the settings begin with.
     #[must_use]
     pub fn preset(&self) -> Preset {
         self.0.preset.unwrap_or_default()
     }
 
-    /// Converts the settings to a policy.
     #[must_use]
     pub fn policy(&self) -> Policy {
         self.0.applied_to(&Policy::default())
@@ -67,7 +65,7 @@ impl<'de> Deserialize<'de> for PolicySettings {
                 let mut settings = PolicySettings::default();
                 while let Some(name) = map.next_key::<String>()? {
                     if is_number(&name) {
-                        // The layer of the defaults has `None` for what comes from the preset.
+                        // The defaults layer uses `None` for values that come from the preset.
                         if let Some(value) = map.next_value()? {
                             settings.0.set_number(&name, Some(value));
                         }

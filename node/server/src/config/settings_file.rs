@@ -7,7 +7,6 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
-/// Reads the text of a configuration file.
 pub(super) fn text_of(path: &Path) -> Result<String, ConfigError> {
     let refuse = |message: String| refuse_file(path, message);
     let unreadable = |error: std::io::Error| refuse(format!("cannot be read: {error}"));

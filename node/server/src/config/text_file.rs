@@ -1,10 +1,9 @@
-//! Reads small text files as people save them: with a byte-order mark, in UTF-16, or with quotes or
-//! a variable name around the value.
+//! Decodes hand-edited text files, tolerating byte-order marks, UTF-16, and quotes or `NAME=`
+//! around a value.
 //!
-//! This code is pure. The text of a clean file is returned unchanged.
+//! This module does no I/O. Text that needs no cleanup is returned unchanged.
 
-/// Why the bytes cannot be decoded. The errors name lines but never quote the file, because it may
-/// contain a secret.
+/// A decoding error. It gives a line number but never quotes the file, which may contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     /// UTF-32, which is not supported.
@@ -21,7 +20,7 @@ pub enum NotText {
     Nul(usize),
 }
 
-/// Decodes a file in UTF-8 or UTF-16, without its byte-order mark.
+/// Decodes UTF-8 or UTF-16, removing any byte-order mark.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let text = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
@@ -62,8 +61,8 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
     }
 }
 
-/// Whether every pair of bytes is an ASCII character and a NUL at offset `nul_at`. This is UTF-16
-/// without a byte-order mark.
+/// Detects UTF-16 without a byte-order mark, where each byte pair is an ASCII character plus a NUL
+/// at `nul_offset`.
 fn is_ascii_as_utf16(bytes: &[u8], nul_at: usize) -> bool {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let is_ascii =
@@ -71,20 +70,20 @@ fn is_ascii_as_utf16(bytes: &[u8], nul_at: usize) -> bool {
     !pairs.is_empty() && rest.is_empty() && pairs.iter().all(is_ascii)
 }
 
-/// The line number of byte `at` in `text`, counted from 1.
+/// Returns the 1-based line number of a byte offset.
 pub(crate) fn line_at(text: &str, at: usize) -> usize {
     1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count()
 }
 
-/// A value, and descriptions of what was removed around it.
+/// A value and descriptions of the text stripped from it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct CleanedValue {
     pub value: String,
     pub(crate) removed: Vec<&'static str>,
 }
 
-/// Removes what editors, shells and chat programs add to a value: spaces, `export NAME=`, a pair of
-/// quotes, invisible characters.
+/// Strips common copy-and-paste artifacts: whitespace, `export NAME=`, surrounding quotes, and
+/// invisible characters.
 pub fn bare(text: &str) -> CleanedValue {
     let visible: String = text.chars().filter(|c| !is_invisible(*c)).collect();
     let mut removed = Vec::new();
@@ -106,11 +105,10 @@ pub fn bare(text: &str) -> CleanedValue {
     }
 }
 
-/// The longest variable name, bytes. It is shorter than a cluster secret, so that the first of two
-/// base32 secrets is never mistaken for a name.
+/// Shorter than any cluster secret, so that a padded base32 secret is never mistaken for `NAME=`.
 const NAME_MAX_BYTES: usize = 30;
 
-/// Returns the text after `NAME=` or `export NAME=`; the name must be in capitals.
+/// Strips a leading `NAME=` or `export NAME=`. The name must be uppercase.
 fn without_name(text: &str) -> Option<&str> {
     let (name, value) = text
         .strip_prefix("export ")

@@ -1,31 +1,29 @@
-//! Which listeners use TLS, where their certificates come from, and which names the cluster's CA
-//! certifies for this node.
+//! Determines each listener's certificate source, and the host names for CA-issued certificates.
 
 use super::{Config, NodeAddress};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// The file in the data directory with the CA that clients should trust.
+/// The CA certificate that clients should trust, stored in the data directory.
 pub const CA_FILE: &str = "ca.pem";
 
-/// Where the certificate of a listener comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CertificateSource {
-    /// The files in the settings of the listener.
+    /// The listener's configured certificate files.
     Files,
     /// The cluster's CA.
     Ca,
 }
 
 impl Config {
-    /// The source of the certificate of `api`; `None` if the listener speaks plain text.
+    /// Returns the API listener's certificate source, or `None` if it doesn't use TLS.
     #[must_use]
     pub fn api_certificate(&self) -> Option<CertificateSource> {
         self.certificate_source(&self.api.certificate_file, !self.api.behind_tls_proxy)
     }
 
-    /// The same for `admin`. On loopback it gets no certificate from the CA, so that a browser
-    /// opens the console without one.
+    /// Returns the admin listener's certificate source. The CA is not used on loopback, so that a
+    /// browser can open the console without trusting it.
     #[must_use]
     pub fn admin_certificate(&self) -> Option<CertificateSource> {
         let admin = &self.admin;
@@ -33,13 +31,13 @@ impl Config {
         self.certificate_source(&admin.certificate_file, needs_one)
     }
 
-    /// The same for `redis` and the Sentinel.
+    /// Returns the certificate source for the Redis and Sentinel listeners.
     #[must_use]
     pub fn redis_certificate(&self) -> Option<CertificateSource> {
         self.certificate_source(&self.redis.certificate_file, !self.redis.behind_tls_proxy)
     }
 
-    /// Whether a listener that is on gets its certificate from the cluster's CA.
+    /// Whether any enabled listener uses a certificate from the cluster's CA.
     #[must_use]
     pub fn uses_ca(&self) -> bool {
         let redis = self.redis.listen.and(self.redis_certificate());
@@ -47,8 +45,8 @@ impl Config {
             .contains(&Some(CertificateSource::Ca))
     }
 
-    /// The host names and IP addresses in the certificate that the CA issues to this node: all that
-    /// it advertises or listens on, and loopback.
+    /// Returns the hosts for this node's CA-issued certificate: every advertised or bound address,
+    /// plus loopback.
     #[must_use]
     pub fn certified_hosts(&self) -> Vec<String> {
         let (redis, sentinel) = (&self.redis, &self.sentinel);

@@ -6,14 +6,13 @@ use figment::providers::Serialized;
 use figment::value::{Dict, Value};
 use figment::{Figment, Profile, Provider as _};
 
-/// Maximum number of unknown settings to report; the configuration of another program would have
-/// many more.
+/// Limits the output if the file belongs to a different program altogether.
 const TOLD_MAX: usize = 20;
-/// The longest name that is compared with the valid names, bytes.
+/// Longer names get no spelling suggestion.
 const NAME_MAX_BYTES: usize = 64;
 
-/// Returns a problem for each unknown section and for each unknown setting in a known section.
-/// `source_of` returns the origin of a key's value.
+/// Returns a problem for each unknown section or setting. `key_source` describes where a key was
+/// set.
 pub(super) fn problems(
     layers: &Figment,
     source_of: &dyn Fn(&str) -> String,
@@ -40,7 +39,7 @@ pub(super) fn problems(
                 let unknown = section.keys().filter(|key| !settings.contains_key(*key));
                 found.extend(unknown.map(|key| problem(name, key, &names(settings))));
             }
-            // Deserialising the settings reports a known section that is not a table.
+            // Deserialization reports a known section that is not a table.
             _ => {}
         }
     }
@@ -60,7 +59,7 @@ fn names(dict: &Dict) -> Vec<&str> {
     dict.keys().map(String::as_str).collect()
 }
 
-/// The error message for a name that is not in `allowed`.
+/// Builds the error message for a name that is not in `allowed`.
 pub(super) fn describe(name: &str, allowed: &[&str]) -> String {
     let meant = nearest(name, allowed)
         .map(str::to_owned)
@@ -74,7 +73,7 @@ pub(super) fn describe(name: &str, allowed: &[&str]) -> String {
     )
 }
 
-/// The settings with this name in other sections.
+/// Suggests settings with the same name in other sections.
 fn in_other_sections(name: &str) -> Option<String> {
     let known = values(&Figment::from(Serialized::defaults(Config::default())));
     let name = normalize(name);
@@ -104,8 +103,7 @@ fn normalize(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace('-', "_")
 }
 
-/// The number of letters to insert, delete or replace to turn `from` into `to` (Levenshtein
-/// distance).
+/// Returns the Levenshtein distance between two strings.
 fn edits(from: &str, to: &str) -> usize {
     let to: Vec<char> = to.chars().collect();
     let mut row: Vec<usize> = (0..=to.len()).collect();

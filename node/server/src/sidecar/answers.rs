@@ -13,10 +13,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The largest request body, bytes.
 const BODY_MAX_BYTES: usize = 64 * 1024;
 
-/// The body of a request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct VerifyRequest {
@@ -30,13 +28,13 @@ struct AcceptedJwt<'a> {
     active: bool,
     session_id: String,
     user_id: &'a str,
-    /// The `exp` claim, seconds since the Unix epoch.
+    /// The `exp` claim, in Unix seconds.
     exp: u64,
     claims: &'a Map<String, Value>,
 }
 
-/// `POST /verify`: verifies a JWT and returns its claims. Responds with 200 and the claims, with
-/// 401 if the JWT is refused, or with 503 if the verifier is not fresh.
+/// `POST /verify`: returns 200 with the JWT's claims, 401 if it is rejected, or 503 if the verifier
+/// is stale.
 ///
 /// # Errors
 /// The body is not `{"jwt":"..."}`.
@@ -71,12 +69,11 @@ fn accepted(verified: &Verified) -> HttpResponse {
     })
 }
 
-/// `/forward-auth`: a proxy asks whether a request may pass, and which user and session it belongs
-/// to. The JWT is in the headers of the original request, which the proxy passes on. All other
-/// headers about a session are ignored, because any client can set them.
+/// `/forward-auth`: authenticates a request on behalf of a proxy, using the JWT in the forwarded
+/// headers. Other session headers are ignored because any client can set them.
 ///
-/// Responds with 200 and the session in headers, with 401, or with 403 if the verifier is not fresh
-/// (503 if the proxy requests that). No request causes another status.
+/// The status is always 200 with the session in headers, 401, or 403 if the verifier is stale (503
+/// if the proxy opts in).
 pub(super) async fn forward_auth(
     shared: &SidecarState,
     headers: &HeaderMap,
@@ -188,7 +185,6 @@ pub(super) struct SidecarState {
 }
 
 impl SidecarState {
-    /// Whether the process is shutting down.
     pub(super) fn draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
     }

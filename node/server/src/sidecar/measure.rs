@@ -1,4 +1,4 @@
-//! Metrics and log lines of the sidecar.
+//! Sidecar metrics and logging.
 
 use curfew_telemetry::{Telemetry, names};
 use curfew_verifier::{Fact, Refused, Status, Verified, Verifier};
@@ -38,7 +38,7 @@ pub(super) fn register(telemetry: &Telemetry, verifier: &Verifier) {
     });
 }
 
-/// Sets the gauge of a node. The label stays small, because only nodes from the settings appear.
+/// Label cardinality is bounded because only configured nodes appear.
 fn set_following_gauge(node: &str, yes: f64) {
     gauge!(names::VERIFIER_FOLLOWS, "node" => node.to_owned()).set(yes);
 }
@@ -57,8 +57,7 @@ fn set(status: &Status) {
     counter!(names::VERIFIER_RESYNCS_TOTAL).absolute(status.resyncs_total);
 }
 
-/// Counts a verdict. All codes from nodes share one label value, to keep the number of values
-/// small.
+/// Counts a verdict. Most error codes from nodes share one label value to limit cardinality.
 pub(super) fn verdict(verdict: &Result<Verified, Refused>) {
     let code = match verdict {
         Ok(_) => "accepted",
@@ -77,8 +76,7 @@ pub(super) fn verdict(verdict: &Result<Verified, Refused>) {
     }
 }
 
-/// Returns the observer for the verifier's facts. The thread that follows the feed calls it, so it
-/// must be fast.
+/// Returns an observer for verifier events. It runs on the feed thread, so it must be fast.
 pub(super) fn listener() -> impl Fn(&Fact) + Send + Sync {
     // Log a lost node once at `info`; further failed attempts are logged at `debug`.
     let following = AtomicBool::new(true);
@@ -149,7 +147,7 @@ fn note(fact: &Fact) {
             "the memory for revocations is full; the verifier is stale until space is available"
         ),
         Fact::Stopped => tracing::info!(target: LOG_TARGET, "stopped following the feed"),
-        // The library may add facts that this release does not know.
+        // Newer library versions may add events.
         _ => tracing::debug!(target: LOG_TARGET, ?fact, "verifier event"),
     }
 }

@@ -1,8 +1,7 @@
 //! `curfew verifier`: the verifier as a separate process, for services in any language.
 //!
-//! The sidecar is the library `curfew_verifier` behind an HTTP listener. The sidecar stores nothing
-//! and is not a member of a cluster. It reports request errors in the same format as the nodes. No
-//! token appears in a log line or a response.
+//! The sidecar serves `curfew_verifier` over HTTP. It stores nothing and is not a cluster member.
+//! It uses the same error format as the nodes, and never includes tokens in logs or responses.
 
 mod answers;
 mod measure;

@@ -1,4 +1,4 @@
-//! The HTTP listener of the sidecar, with its five paths.
+//! The sidecar's HTTP server and routes.
 
 use super::answers::SidecarState;
 use super::{SidecarSettings, answers, measure};
@@ -54,7 +54,6 @@ impl Sidecar {
         })
     }
 
-    /// The address of the listener.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -66,8 +65,7 @@ impl Sidecar {
         self.shared.draining.store(true, Ordering::Relaxed);
     }
 
-    /// Stops the sidecar: accepts no new connections, and gives running requests a few seconds to
-    /// finish.
+    /// Stops accepting connections and gives in-flight requests a few seconds to finish.
     pub async fn stop(self) {
         self.drain();
         self.server.stop().await;
@@ -114,7 +112,7 @@ fn listen(socket: TcpListener, shared: &Arc<SidecarState>) -> std::io::Result<Ru
     )
 }
 
-/// Handles a request and completes the response with the common headers.
+/// Routes a request and adds the common response headers.
 async fn enter(shared: Arc<SidecarState>, request: HttpRequest, payload: Payload) -> HttpResponse {
     let trace = RequestIds::read(request.headers());
     let answer = route(&shared, &request, payload, &trace.request_id).await;
@@ -176,9 +174,8 @@ async fn route(
     }
 }
 
-/// Whether this is a request for forward-auth. Envoy appends the path of the original request and
-/// keeps its method; a proxy must still get one of the three statuses. With the prefix `/v1`, the
-/// path is the same as on a node.
+/// Matches `/forward-auth` and any subpath, because Envoy appends the original request's path. The
+/// `/v1` prefix is accepted for compatibility with a node's route.
 fn is_forward_auth(path: &str) -> bool {
     path.strip_prefix("/v1")
         .unwrap_or(path)
@@ -186,17 +183,11 @@ fn is_forward_auth(path: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Why a sidecar could not start. Each message is one sentence for the operator.
+/// A startup error, with a one-sentence message for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum SidecarError {
-    /// The address cannot be used.
     #[error("cannot listen on {address}: {why}; choose another address with --listen")]
-    Port {
-        /// The address from the settings.
-        address: SocketAddr,
-        /// The error of the operating system.
-        why: String,
-    },
+    Port { address: SocketAddr, why: String },
     /// The settings of the verifier are invalid.
     #[error("{0}")]
     Verifier(#[from] curfew_verifier::BuildError),

@@ -16,50 +16,46 @@ const LOG_TARGET: &str = "curfew_api::actors::audit";
 /// The maximum number of queued revocations. Any more are dropped and counted. Admin changes are
 /// always queued.
 const WAITING_MAX: usize = 10_000;
-/// The most kinds of refusals that are counted separately, and the most kinds of reads. Further
-/// calls are counted together, whatever their client.
+/// Maximum number of distinct rejections, and of distinct reads, to track. Beyond this, calls from
+/// different clients are merged.
 const REPEATED_MAX: usize = 200;
-/// The client in a record of calls that are counted together.
+/// The `client` value of a record that merges several clients.
 const SEVERAL: &str = "several";
-/// The shortest time between two entries about equal reads or refusals, milliseconds. In between,
-/// equal calls are only counted, so that neither a dashboard nor a flood of wrong keys can fill the
-/// audit log.
+/// Minimum time between entries for identical reads or rejections. Calls in between are only
+/// counted, so neither a dashboard nor a flood of invalid keys can fill the audit log.
 const REPEATED_MS: u64 = 600_000;
 
-/// What kind of call a record is about.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Audited {
-    /// A change by an admin. It is written at once.
+    /// An admin change, which is written immediately.
     Change,
-    /// A revocation of sessions.
     Revocation,
-    /// The start of a session in which one user acts as another. Other starts are not recorded.
+    /// The start of an impersonation session. Other session starts are not audited.
     Start,
-    /// A read by an admin. Equal ones are counted.
+    /// An admin read. Identical reads are aggregated.
     Read,
-    /// A call that was refused for its API key or scope. Equal ones are counted.
+    /// A call rejected because of its API key or scope. Identical rejections are aggregated.
     Refusal,
 }
 
-/// The calls that wait, and the batch that is being written.
 #[derive(Default)]
 pub(super) struct AuditQueue {
     waiting: Mutex<WaitingCalls>,
-    /// The batch whose proposal is in progress or has failed. It keeps its command id, so that the
-    /// cluster recognizes a repetition.
+    /// The in-flight or failed batch. Retries reuse its command ID so that the cluster can
+    /// deduplicate them.
     batch: tokio::sync::Mutex<Option<(CommandId, Vec<AuditRecord>)>>,
 }
 
 #[derive(Default)]
 struct WaitingCalls {
     records: Vec<AuditRecord>,
-    /// Reads and refusals. The key is the record without its time, its request id and its count.
+    /// Reads and rejections, keyed by the record with its time, request ID, and count cleared.
     repeated: BTreeMap<(Audited, AuditRecord), Repeated>,
-    /// Whether everything is to be written now.
+    /// Whether all records should be flushed immediately.
     is_urgent: bool,
 }
 
-/// Equal calls that were counted since the last entry about them.
+/// Identical calls counted since their last audit entry.
 #[derive(Default)]
 struct Repeated {
     count: u64,
@@ -69,7 +65,7 @@ struct Repeated {
 }
 
 impl AuditQueue {
-    /// Adds a call. Returns whether it is to be written now.
+    /// Queues a record. Returns whether the queue should be flushed immediately.
     pub(super) fn add(&self, kind: Audited, record: AuditRecord) -> bool {
         let mut waiting = self.lock();
         let has_room = match kind {
@@ -88,14 +84,14 @@ impl AuditQueue {
         waiting.is_urgent
     }
 
-    /// Makes the next [`Self::write`] write everything, even calls that would be counted for
-    /// longer.
+    /// Makes the next [`Self::flush`] write everything, including calls that are still being
+    /// aggregated.
     pub(super) fn hurry(&self) {
         self.lock().is_urgent = true;
     }
 
-    /// Writes what waits, in one or more batches. Returns whether that succeeded; if not, the next
-    /// call continues. Only one call writes at a time.
+    /// Writes pending records in batches and returns whether it succeeded. After a failure, the
+    /// next flush retries the batch. Only one flush runs at a time.
     pub(super) async fn write(&self, proposer: &dyn Proposer) -> bool {
         let mut batch = self.batch.lock().await;
         loop {
@@ -105,8 +101,8 @@ impl AuditQueue {
                 *batch = (!records.is_empty()).then(|| (random::command_id(), records));
             }
             let Some((id, records)) = &*batch else {
-                // If the cluster keeps no entries, a batch that has only revocations becomes empty.
-                // The next batch may still have changes by admins.
+                // If audit retention is disabled, a batch of only revocations ends up empty, but
+                // the next batch may still contain admin changes.
                 if self.lock().has_more() {
                     continue;
                 } else {
@@ -154,7 +150,7 @@ impl AuditQueue {
 }
 
 impl WaitingCalls {
-    /// Counts a read or a refusal. Returns whether something is to be written now.
+    /// Counts a read or rejection. Returns whether the queue should be flushed immediately.
     fn count(&mut self, kind: Audited, record: AuditRecord) -> bool {
         let (last_at, last_request_id, count) = (record.at, record.request_id, record.count);
         let mut key = (
@@ -191,8 +187,8 @@ impl WaitingCalls {
         self.is_urgent
     }
 
-    /// Takes out the records of the next batch, the oldest first. A cluster that keeps no entries
-    /// gets only the calls of admins, so that the chain still shows how many there were.
+    /// Takes the next batch, oldest records first. If audit retention is disabled, only admin calls
+    /// are included, so that the audit chain still counts them.
     fn batch(&mut self, now: Timestamp, keeps_entries: bool) -> Vec<AuditRecord> {
         let is_past = |at: Timestamp| at <= now && now.ms_since(at) < REPEATED_MS;
         let mut batch = Vec::new();
@@ -220,7 +216,7 @@ impl WaitingCalls {
         batch
     }
 
-    /// Whether the next batch should follow at once.
+    /// Returns whether another batch should be written immediately.
     fn has_more(&self) -> bool {
         self.is_urgent || self.records.len() >= AUDIT_BATCH_MAX
     }

@@ -99,7 +99,6 @@ impl Actors {
         }
     }
 
-    /// The periodic tasks that are disabled on this node.
     #[must_use]
     pub fn disabled_tasks(&self) -> DisabledTasks {
         self.shared.settings.disabled_tasks
@@ -109,12 +108,12 @@ impl Actors {
         !self.disabled_tasks().contains(task)
     }
 
-    /// Updates a session. Updates to the same session run sequentially on this node. `wish`
-    /// computes the patch from the current record. If an update from another node is applied first,
-    /// `wish` runs again, up to 64 times within 10 s. After that, the outcome is a conflict.
+    /// Updates a session. Updates to the same session run sequentially on this node. `build_patch`
+    /// computes the patch from the current record. If another node's update is applied first, it
+    /// runs again, up to 64 times within 10 s. After that, the outcome is a conflict.
     ///
     /// # Errors
-    /// The error that `wish` returns, or a [`ProposeError`].
+    /// Returns the error from `build_patch`, or a [`ProposeError`].
     pub(crate) async fn patch<E: Send + 'static>(
         &self,
         session: &Arc<Session>,
@@ -136,18 +135,18 @@ impl Actors {
         }
     }
 
-    /// Generates a new next key for this node's view of the keyring.
+    /// Generates the next signing key for this node's view of the keyring.
     ///
     /// # Errors
-    /// If the node is shutting down.
+    /// Fails if the node is shutting down.
     pub async fn successor(&self) -> Result<Successor, NotDone> {
         keys::successor(&*self.shared.proposer, self.shared.ring.clone()).await
     }
 
-    /// Generates a new next key for an algorithm that the policy is about to switch to.
+    /// Generates the next signing key for an algorithm that the policy is about to switch to.
     ///
     /// # Errors
-    /// Same as [`Actors::successor`].
+    /// Fails if the node is shutting down.
     pub async fn successor_for(&self, alg: Alg) -> Result<Successor, NotDone> {
         let keyring = self.shared.proposer.view().read().keyring().clone();
         keys::successor_for(
@@ -159,16 +158,13 @@ impl Actors {
         .await
     }
 
-    /// Returns a JWT for a session that the caller found active at `now`. It reuses the caller's
-    /// JWT (`held`), or otherwise this node's current JWT, if more than half of that JWT's lifetime
-    /// remains. If neither qualifies, the node signs one new JWT for all waiting callers.
+    /// Returns a JWT for a session that was active at `now`. Reuses the `presented` JWT, or else
+    /// this node's cached one, if more than half of its lifetime remains. Otherwise, signs one new
+    /// JWT for all waiting callers.
     ///
     /// A new JWT's lifetime is measured from `now`, even if this call runs much later. The node may
     /// have been paused in between, and the session revoked during the pause. If the lifetime were
     /// measured from the end of the pause, the JWT could outlive the revocation record.
-    ///
-    /// # Errors
-    /// See [`ActError`].
     pub(crate) async fn jwt(
         &self,
         session: &Arc<Session>,
@@ -215,11 +211,8 @@ impl Actors {
     }
 
     /// Returns a JWT for `session` exactly as passed in, bypassing the actor. The session may
-    /// differ from the stored record, for example in its factors. Reuses the caller's JWT (`held`)
-    /// if it is still suitable, and otherwise signs a new JWT for this caller only.
-    ///
-    /// # Errors
-    /// See [`ActError`].
+    /// differ from the stored record, for example in its factors. Reuses the `presented` JWT if
+    /// possible, and otherwise signs a new one for this caller only.
     pub(crate) fn jwt_apart(
         &self,
         session: &Session,
@@ -230,9 +223,8 @@ impl Actors {
         kept.map_or_else(|| mint::mint(&self.shared, session, now), Ok)
     }
 
-    /// The last JWT that this node issued for the session that started at `rev`, even if it has
-    /// expired. `None` if the session has no actor. Callers use it to recognize that JWT by
-    /// comparing bytes.
+    /// Returns the cached JWT of the session that started at `rev`, even if it has expired, so that
+    /// callers can recognize it by comparing bytes.
     #[must_use]
     pub(crate) fn minted(&self, rev: LogIndex) -> Option<Minted> {
         self.shared.slots.get(rev)?.slot.minted()
@@ -243,7 +235,8 @@ impl Actors {
     /// the new last-seen time, even if that time has not been committed yet.
     ///
     /// # Errors
-    /// If a required commit failed for a reason other than a full disk, or the session has ended.
+    /// Fails if the session has ended, or a required commit fails for a reason other than a full
+    /// disk.
     pub async fn seen(
         &self,
         session: &Arc<Session>,
@@ -340,13 +333,12 @@ impl Actors {
         self.shared.slots.end_all();
     }
 
-    /// Returns statistics about the actors.
     #[must_use]
     pub fn observe(&self) -> ActorsSeen {
         self.shared.counters.seen(self.shared.settings.live_max)
     }
 
-    /// The number of JWTs that this node signed during the activity interval that contains `at`.
+    /// Returns the number of JWTs this node signed in the activity interval containing `at`.
     pub fn signed_in_step(&self, at: Timestamp) -> u64 {
         self.shared.signed.in_step(at)
     }
@@ -365,7 +357,6 @@ impl Actors {
         async move { drop(asked.await.expect("the registries live")) }
     }
 
-    /// Runs one maintenance round.
     #[cfg(test)]
     pub(super) fn maintenance_round(&self) -> impl Future<Output = ()> + use<> {
         let asked = self.maintenance.send(maintenance::MaintenanceRound);

@@ -9,25 +9,22 @@ use curfew_model::domain::{Session, Timestamp};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// A job for a session actor.
 pub(super) enum SessionJob {
-    /// Return a JWT for this record.
+    /// Return a JWT for the session.
     Mint {
         session: Arc<Session>,
         now: Timestamp,
         reply: oneshot::Sender<Result<Minted, ActError>>,
     },
-    /// Remember a JWT that another node made, so that readers on this node know it too.
+    /// Cache a JWT that another node issued, so that this node can reuse it.
     Keep {
         session: Arc<Session>,
         now: Timestamp,
         minted: Minted,
     },
-    /// Run a change of the session.
     Turn(QueuedUpdate),
 }
 
-/// A job as a message.
 pub(super) struct PostedJob {
     pub(super) job: SessionJob,
     pub(super) posted: Posted,

@@ -8,18 +8,16 @@ use curfew_model::domain::{Alg, Keyring, SigningKeyRecord, SigningKeyState, Time
 use curfew_platform::random;
 use std::sync::Arc;
 
-/// A new next key, and the keyring that it was made for.
+/// A newly generated signing key and the keyring it is intended for.
 #[derive(Clone, Debug)]
 pub struct Successor {
-    /// The keyring as this node saw it. The command that adds the key must name the generation of
-    /// this keyring.
+    /// The keyring as this node saw it. The command that adds the key must specify this keyring's
+    /// generation.
     pub keyring: Arc<Keyring>,
-    /// The new key.
     pub next: SigningKeyRecord,
 }
 
-/// Makes a next key for this node's current keyring. An RSA key is slow to make, so a blocking
-/// thread makes it.
+/// Generates the next signing key for the current keyring and policy.
 pub(super) async fn successor(
     proposer: &dyn Proposer,
     ring: Arc<SecretRing>,
@@ -32,7 +30,7 @@ pub(super) async fn successor(
     successor_for(now, keyring, alg, ring).await
 }
 
-/// Makes a next key with this algorithm for a keyring.
+/// Generates the next signing key on a blocking thread, because RSA key generation is slow.
 pub(super) async fn successor_for(
     now: Timestamp,
     keyring: Arc<Keyring>,
@@ -45,9 +43,9 @@ pub(super) async fn successor_for(
         .map_err(|_| NotDone::Draining)
 }
 
-/// Makes a key, and encrypts its private part under the same cluster secret as the signing key's,
-/// if this node has that secret. Other nodes may not have this node's first secret yet, and must be
-/// able to decrypt the key.
+/// Generates a key and encrypts it with the same cluster secret as the current signing key, if
+/// available. Other nodes must be able to decrypt it, and they may not have this node's first
+/// secret yet.
 fn make(ring: &SecretRing, keyring: &Keyring, alg: Alg, now: Timestamp) -> SigningKeyRecord {
     let made = make_key(ring, now, SigningKeyState::Next(()), random::bytes(), alg);
     let rewrapped = keyring

@@ -11,7 +11,7 @@ use curfew_telemetry::names;
 use metrics::counter;
 use std::sync::Arc;
 
-/// Makes a JWT. Does not hold the lock of the state while it signs.
+/// Signs a new JWT. The state lock is not held while signing.
 pub(super) fn mint(
     shared: &ActorContext,
     session: &Session,
@@ -34,7 +34,7 @@ pub(super) fn mint(
     Ok(minted)
 }
 
-/// The JWT that a caller holds, if a new JWT would not be better. Any node may have made it.
+/// Returns the caller's JWT if it is still reusable, regardless of which node issued it.
 pub(super) fn kept(
     shared: &ActorContext,
     session: &Session,
@@ -58,7 +58,7 @@ pub(super) fn kept(
         .then_some(minted)
 }
 
-/// The issuer and the policy; `None` before the cluster has formed.
+/// Returns the issuer and policy, or `None` before the cluster has formed.
 fn issuer_and_policy(shared: &ActorContext, keys: &SigningKeys) -> Option<(String, Arc<Policy>)> {
     let state = shared.proposer.view().read();
     let signer = keys.signing_kid().and_then(|kid| state.keyring().get(kid));
@@ -68,9 +68,9 @@ fn issuer_and_policy(shared: &ActorContext, keys: &SigningKeys) -> Option<(Strin
     ))
 }
 
-/// The policy, with the lifetime of a JWT limited by the record of the signing key. The opened keys
-/// may be slightly old. If the key has stopped signing since then, and the policy has allowed
-/// longer lifetimes since then, a JWT could outlive the publication of its key.
+/// Returns the policy with its JWT TTL capped at the signing key's maximum. The loaded keys may be
+/// slightly stale, so after a rotation and a TTL increase, an uncapped JWT could remain valid after
+/// its key is unpublished.
 fn within_record(policy: &Arc<Policy>, signer: Option<&SigningKeyRecord>) -> Arc<Policy> {
     match signer.map(|signer| signer.max_jwt_ttl_seconds) {
         Some(max) if max < policy.jwt_ttl_seconds => Arc::new(Policy {
@@ -81,8 +81,7 @@ fn within_record(policy: &Arc<Policy>, signer: Option<&SigningKeyRecord>) -> Arc
     }
 }
 
-/// Returns the JWT in the slot if it can be used again. Otherwise makes a new one and puts it into
-/// the slot.
+/// Returns the slot's JWT if it is reusable, or signs and caches a new one.
 pub(super) fn mint_into(
     slot: &JwtSlot,
     shared: &ActorContext,
@@ -98,7 +97,6 @@ pub(super) fn mint_into(
     Ok(minted)
 }
 
-/// The JWT in the slot, if it can be used again.
 pub(super) fn serving(
     slot: &JwtSlot,
     shared: &ActorContext,

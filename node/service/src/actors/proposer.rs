@@ -8,10 +8,9 @@ use curfew_state::View;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-/// The cluster, as the actors use it.
 pub trait Proposer: Send + Sync + 'static {
-    /// Proposes a command, with the caller's idempotency key if there is one. Ends within a bounded
-    /// time: done, not done, or unknown.
+    /// Proposes a command with an optional idempotency key. Resolves within a bounded time, even if
+    /// the outcome is unknown.
     fn propose_keyed(
         &self,
         id: CommandId,
@@ -26,11 +25,10 @@ pub trait Proposer: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Done, ProposeError>> {
         self.propose_keyed(id, command, None)
     }
-    /// Cluster time.
+    /// Returns the cluster time.
     fn now(&self) -> Timestamp;
-    /// The state of this node.
+    /// Returns this node's state.
     fn view(&self) -> &View;
-    /// Whether this node is the leader.
     fn is_leader(&self) -> bool;
 }
 

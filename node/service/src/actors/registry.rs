@@ -14,16 +14,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How often the registry looks for actors that can stop.
+/// How often the registry checks for idle actors.
 const ROUND: Duration = Duration::from_secs(1);
-/// An actor that was not used for this long may be stopped to make room for another one,
-/// milliseconds.
+/// An actor that has been idle this long can be evicted.
 const IDLE_MS: u64 = 1_000;
-/// When this many eighths of the limit are used, the registry looks for idle actors in advance.
+/// Eviction candidates are collected once this many eighths of the actor limit are in use.
 const NEARLY_FULL_EIGHTHS: usize = 7;
 
-/// Starts the actor of a session if necessary, and gives it a job. If there is no room for another
-/// actor, the job runs without one.
+/// Sends a job to a session's actor, starting the actor if necessary. At the actor limit, the job
+/// runs without one.
 pub(super) struct Wake {
     pub(super) rev: LogIndex,
     pub(super) now: Timestamp,
@@ -35,21 +34,20 @@ impl Message for Wake {
     type Result = ();
 }
 
-/// Looks for actors that can stop.
+/// Triggers a check for actors that can be stopped.
 pub(super) struct RegistryRound(pub(super) Timestamp);
 
 impl Message for RegistryRound {
     type Result = ();
 }
 
-/// The registry of one thread.
 pub(super) struct Registry {
     shared: Arc<ActorContext>,
-    /// The actors of this thread. Each round forgets those that have stopped.
+    /// This thread's actors. Stopped ones are pruned each round.
     actors: HashMap<LogIndex, Weak<Live>>,
-    /// The value of [`ActorContext::sweeps`] in the last round.
+    /// The value of [`ActorContext::sweep_generation`] in the last round.
     sweeps_done: u64,
-    /// The actors that may be stopped to make room, the longest idle first.
+    /// Evictable actors, least recently used first.
     may_go: VecDeque<(Timestamp, LogIndex)>,
 }
 
@@ -112,7 +110,7 @@ impl Registry {
         }
     }
 
-    /// Stops the actors whose sessions have ended, after a revocation of many sessions.
+    /// Stops the actors whose sessions were ended by a bulk revocation.
     fn end_the_ended(&self, now: Timestamp) {
         for &rev in self.actors.keys() {
             let ended = {
@@ -156,8 +154,7 @@ impl Handler<Wake> for Registry {
         let Some(live) = self.wake(rev, now) else {
             return run_without_actor(job, &self.shared);
         };
-        // If the mailbox is full, the job is dropped, and its sender learns that from the closed
-        // reply channel.
+        // If the mailbox is full, the job is dropped, which closes its reply channel.
         let _ = live.actor.try_send(PostedJob { job, posted });
     }
 }
@@ -170,7 +167,7 @@ impl Handler<RegistryRound> for Registry {
     }
 }
 
-/// Does a job without an actor. A change runs as its own task on this thread's runtime.
+/// Runs a job without an actor. Updates are spawned on this thread's runtime.
 fn run_without_actor(job: SessionJob, shared: &ActorContext) {
     count(&shared.counters.alone);
     match job {

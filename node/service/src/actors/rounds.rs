@@ -4,8 +4,7 @@ use actix::{Actor, ActorStreamExt, AsyncContext, Context};
 use curfew_platform::clock::wait;
 use std::time::Duration;
 
-/// Runs `round` after `period`, and again `period` after the end of each round, for as long as the
-/// actor lives.
+/// Runs `task` repeatedly until the actor stops, waiting `period` before each run.
 pub(super) fn every<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     period: Duration,

@@ -76,12 +76,11 @@ impl Counters {
     }
 }
 
-/// Adds one to a counter.
 pub(super) fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Counts a message as waiting until it is taken out of the mailbox, or dropped with it.
+/// Counts a message toward the mailbox depth until dropped.
 #[derive(Debug)]
 pub(super) struct Posted(Arc<Counters>);
 

@@ -14,8 +14,7 @@ use std::sync::atomic::Ordering;
 /// The maximum number of queued updates per session. Any more are rejected.
 const TURNS_MAX: usize = 64;
 
-/// The actor of one session in use on this node. It lives as long as its address is among the
-/// slots.
+/// The actor for one session. It runs until its address is removed from the slot map.
 pub(super) struct SessionActor {
     shared: Arc<ActorContext>,
     slot: Arc<JwtSlot>,

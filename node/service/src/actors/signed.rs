@@ -4,7 +4,7 @@ use curfew_model::domain::Timestamp;
 use curfew_state::{ACTIVITY_STEP_MS, ACTIVITY_STEPS};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A ring with the number of a step and its count. A step replaces the one of an hour before.
+/// A ring buffer of (interval number, count) pairs that covers one hour.
 pub(super) struct SignedJwts(Mutex<Vec<(u64, u64)>>);
 
 impl SignedJwts {
@@ -19,7 +19,7 @@ impl SignedJwts {
         ring[place] = (step, if counted == step { count + 1 } else { 1 });
     }
 
-    /// The count of the step that contains this moment.
+    /// Returns the count for the interval containing `at`.
     pub(super) fn in_step(&self, at: Timestamp) -> u64 {
         let (step, place) = step_of(at);
         let (counted, count) = self.lock()[place];
@@ -31,7 +31,7 @@ impl SignedJwts {
     }
 }
 
-/// The number of a moment's step, and its place in the ring.
+/// Returns the interval number and ring buffer index for `at`.
 fn step_of(at: Timestamp) -> (u64, usize) {
     let step = at.0 / ACTIVITY_STEP_MS;
     (step, (step % ACTIVITY_STEPS as u64) as usize)

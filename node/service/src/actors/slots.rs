@@ -11,18 +11,17 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// The map is split into this many shards, so that readers on many threads seldom wait for a
-/// writer.
+/// The map is sharded to reduce lock contention.
 const SHARDS: u64 = 64;
 
-/// What a session actor shares with readers.
+/// State that a session actor shares with readers.
 #[derive(Default)]
 pub(super) struct JwtSlot {
     minted: ArcSwapOption<Minted>,
     last_used: AtomicU64,
     /// The last-seen time most recently reported to the maintenance actor.
     noted: AtomicU64,
-    /// Changes of the session that run or wait.
+    /// The number of running or queued updates.
     pub(super) turns: AtomicUsize,
 }
 
@@ -34,7 +33,6 @@ impl JwtSlot {
         }
     }
 
-    /// The JWT in the slot, if it can be [used again](Minted::serves).
     pub(super) fn serving(
         &self,
         session: &Session,
@@ -48,7 +46,7 @@ impl JwtSlot {
             .then(|| (**minted).clone())
     }
 
-    /// The JWT in the slot, even if it cannot be used again.
+    /// Returns the cached JWT, even if it is no longer reusable.
     pub(super) fn minted(&self) -> Option<Minted> {
         self.minted.load().as_ref().map(|minted| (**minted).clone())
     }
@@ -69,8 +67,8 @@ impl JwtSlot {
         Timestamp(self.last_used.load(Ordering::Relaxed))
     }
 
-    /// Whether the caller must report this last-seen time to the maintenance actor. If so, the slot
-    /// marks it as reported.
+    /// Returns whether the caller should report this last-seen time to the maintenance actor, and
+    /// if so marks it as reported.
     pub(super) fn to_note(&self, now: Timestamp, interval_ms: u64) -> bool {
         let noted = self.noted.load(Ordering::Relaxed);
         let due = now.ms_since(Timestamp(noted)) >= interval_ms;
@@ -80,7 +78,7 @@ impl JwtSlot {
             .is_ok()
     }
 
-    /// The last-seen time most recently reported to the maintenance actor, or 0 if there is none.
+    /// Returns the most recently reported last-seen time, or 0 if there is none.
     pub(super) fn noted(&self) -> Timestamp {
         Timestamp(self.noted.load(Ordering::Relaxed))
     }
@@ -90,20 +88,20 @@ impl JwtSlot {
         self.noted.store(0, Ordering::Relaxed);
     }
 
-    /// When the actor was last used; `None` while it has changes to run.
+    /// Returns when the actor was last used, or `None` if it has pending updates.
     pub(super) fn idle_since(&self) -> Option<Timestamp> {
         (self.turns.load(Ordering::SeqCst) == 0).then(|| self.last_used())
     }
 }
 
-/// A session that has an actor on this node.
+/// A running session actor and its slot.
 pub(super) struct Live {
     pub(super) slot: Arc<JwtSlot>,
-    /// The address of the actor, which lives as long as this is held.
+    /// Holding this address keeps the actor alive.
     pub(super) actor: Recipient<PostedJob>,
 }
 
-/// All slots, by the log index at which their session started.
+/// All slots, keyed by the log index at which their session started.
 pub(super) struct Slots {
     shards: Vec<RwLock<HashMap<LogIndex, Arc<Live>>>>,
     counters: Arc<Counters>,
@@ -125,7 +123,7 @@ impl Slots {
         usize::try_from(self.counters.live.load(Ordering::SeqCst)).unwrap_or(usize::MAX)
     }
 
-    /// Takes one of `live_max` places, for which the registries compete. False if none is free.
+    /// Reserves capacity for one actor. Returns `false` if `live_max` has been reached.
     pub(super) fn reserve(&self, live_max: usize) -> bool {
         let one_more = |live| (live < live_max as u64).then_some(live + 1);
         let live = &self.counters.live;
@@ -133,7 +131,7 @@ impl Slots {
             .is_ok()
     }
 
-    /// Fills a place that was [reserved](Self::reserve).
+    /// Inserts an actor. The caller must first call [`Self::try_reserve`].
     pub(super) fn insert(&self, rev: LogIndex, live: Arc<Live>) {
         let before = self.write(self.shard(rev), |shard| shard.insert(rev, live));
         if before.is_some() {
@@ -141,14 +139,14 @@ impl Slots {
         }
     }
 
-    /// Empties the slot of a session whose record has changed.
+    /// Clears a session's cached JWT after its record changes.
     pub(super) fn empty(&self, rev: LogIndex) {
         if let Some(live) = self.get(rev) {
             live.slot.empty();
         }
     }
 
-    /// Empties all slots: the signing key or the policy has changed.
+    /// Clears all cached JWTs after the signing key or policy changes.
     pub(super) fn empty_all(&self) {
         for shard in &self.shards {
             self.read(shard, |live| {
@@ -164,14 +162,13 @@ impl Slots {
         }
     }
 
-    /// Stops all actors, because the state that they knew was replaced.
     pub(super) fn end_all(&self) {
         for rev in self.revs() {
             self.end(rev);
         }
     }
 
-    /// Stops an actor, unless it was used after `idle_since` or has changes to run.
+    /// Stops an actor unless it was used after `idle_since` or has pending updates.
     pub(super) fn sleep(&self, rev: LogIndex, idle_since: Timestamp) -> bool {
         let slept = self.remove(rev, |slot| slot.idle_since() == Some(idle_since));
         if slept {
@@ -205,8 +202,7 @@ impl Slots {
         &self.shards[at]
     }
 
-    /// Uses the map even after a thread panicked while it held the lock. Slots can always be made
-    /// again.
+    /// Ignores lock poisoning, because slots can always be rebuilt.
     fn read<T>(
         &self,
         shard: &RwLock<HashMap<LogIndex, Arc<Live>>>,

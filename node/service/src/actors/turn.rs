@@ -12,36 +12,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::oneshot;
 use tracing::Instrument as _;
 
-/// How many times a change is tried if other nodes' changes are applied first. Of several
-/// conflicting changes, one always succeeds. So this limits how many other changes may come first,
-/// not how long that takes.
+/// Maximum number of attempts on version conflicts. One of the conflicting updates always succeeds,
+/// so this limits how many competing updates can go first.
 const TRIES_MAX: usize = 64;
-/// How long a change is tried, milliseconds. Without this limit, a node that applies its own writes
-/// late could try for minutes, and the session's other changes would wait.
+/// Time limit for retries. Without it, a lagging node could retry for minutes and block the
+/// session's other updates.
 const TRIES_MS_MAX: u64 = 10_000;
 
-/// Why a change was not made. `E` is the caller's own reason.
+/// Why an update failed. `E` is the caller's error type.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum PatchError<E> {
-    /// The caller does not want the change after it saw the current record.
+    /// The caller aborted the update after seeing the current record.
     #[error("the change cannot be applied to the session's current record")]
     Unwanted(E),
-    /// The change could not be proposed, or its outcome is unknown.
+    /// The update could not be proposed, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
 
-/// The work of a turn. Once started, it runs to its end. If it never starts, nothing was changed.
+/// An update that runs to completion once started, and has no effect if dropped before that.
 pub(super) type QueuedUpdate = BoxFuture<'static, ()>;
 
-/// Waits for the result of a turn.
 pub(super) struct UpdateResult<T> {
     ending: oneshot::Receiver<T>,
     begun: Arc<AtomicBool>,
 }
 
 impl<T> UpdateResult<T> {
-    /// The result of the turn. Without one, the error says whether the turn had started.
+    /// Waits for the result. If the update was dropped, the error indicates whether it had started.
     pub(super) async fn ending(self) -> Result<T, bool> {
         self.ending
             .await
@@ -49,7 +47,7 @@ impl<T> UpdateResult<T> {
     }
 }
 
-/// Makes a turn that sends its result to the waiting caller. It runs in the caller's span.
+/// Wraps `work` in an update that runs in the caller's span, and returns a handle to its result.
 pub(super) fn turn<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> (QueuedUpdate, UpdateResult<T>) {
@@ -58,7 +56,7 @@ pub(super) fn turn<T: Send + 'static>(
     let begins = begun.clone();
     let turn = async move {
         begins.store(true, Ordering::SeqCst);
-        // The caller may have stopped waiting. The change is made anyway.
+        // The update runs even if the caller has stopped waiting.
         let _ = tell.send(work.await);
     };
     (
@@ -67,9 +65,9 @@ pub(super) fn turn<T: Send + 'static>(
     )
 }
 
-/// Computes a change from the current record and proposes it. Does both again if another change
-/// came first. Each try has a new command id, because the refusal before it was certain, and the
-/// same idempotency key.
+/// Builds a patch from the current record and proposes it, retrying on version conflicts. Each
+/// attempt keeps the idempotency key but uses a new command ID, because the previous attempt was
+/// definitely rejected.
 pub(super) async fn change<E>(
     proposer: Arc<dyn Proposer>,
     session: Arc<Session>,

@@ -1,4 +1,4 @@
-//! API key uses on this node that have not been reported yet.
+//! Buffers the last-used times of API keys until they are written to the log.
 
 use curfew_model::command::NoteApiKeys;
 use curfew_model::domain::{ApiKeyId, Timestamp};
@@ -11,8 +11,7 @@ use std::sync::{Mutex, MutexGuard};
 pub(super) struct Uses(Mutex<BTreeMap<ApiKeyId, Timestamp>>);
 
 impl Uses {
-    /// Notes that a key was used. Keeps only the latest time. If there is no room, the key is noted
-    /// when it is used again.
+    /// Records a key's latest use. If the buffer is full, a new key is skipped until its next use.
     pub(super) fn note(&self, id: ApiKeyId, at: Timestamp) {
         let mut used = self.lock();
         if used.len() < API_KEYS_NOTED_MAX || used.contains_key(&id) {
@@ -21,8 +20,8 @@ impl Uses {
         }
     }
 
-    /// Takes out the keys for the next log entry, without those for which `state` has a recent
-    /// time; `None` if none is left.
+    /// Drains the buffer into a command, skipping keys whose time in `state` is already recent.
+    /// Returns `None` if no keys remain.
     pub(super) fn batch(&self, state: &State) -> Option<NoteApiKeys> {
         let used = std::mem::take(&mut *self.lock());
         let is_news = |(id, at): &(ApiKeyId, Timestamp)| {
@@ -34,7 +33,7 @@ impl Uses {
         (!used.is_empty()).then_some(NoteApiKeys { used })
     }
 
-    /// Notes the keys of a failed report again.
+    /// Requeues a batch that failed to commit.
     pub(super) fn put_back(&self, batch: NoteApiKeys) {
         batch
             .used
@@ -49,7 +48,7 @@ impl Uses {
     }
 }
 
-/// Whether a use at `at` is late enough after the noted one to be reported.
+/// Returns whether enough time has passed since `last_used_at` to report another use.
 pub(super) fn is_news(noted: Option<Timestamp>, at: Timestamp) -> bool {
     noted.is_none_or(|noted| at >= noted.plus_ms(API_KEY_NOTE_INTERVAL_MS))
 }

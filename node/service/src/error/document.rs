@@ -19,7 +19,7 @@ pub struct ProblemDocument {
     pub request_id: String,
 }
 
-/// The JSON of a [`ProblemDocument`].
+/// Serializes `problem` as a [`ProblemDocument`].
 pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> String {
     let code = problem.kind().code();
     let document = ProblemDocument {
@@ -33,7 +33,7 @@ pub fn problem_document(problem: &Problem, status: u16, request_id: &str) -> Str
     serde_json::to_string(&document).expect("strings and numbers always serialize")
 }
 
-/// A complete HTTP 400 response for an HTTP client that connected to the wrong kind of port.
+/// Builds a raw HTTP 400 response for a client that connected to the wrong port.
 pub fn http_refusal(detail: &str) -> String {
     let problem = Problem::new(Kind::InvalidRequest, detail);
     let body = problem_document(&problem, problem.kind().status(), &random::request_id());

@@ -11,7 +11,7 @@ use curfew_model::domain::SecretHash;
 
 macro_rules! kinds {
     ($( $(#[$meta:meta])* $kind:ident = $status:literal $code:literal $title:literal; )+) => {
-        /// Every cause that a caller can branch on; the codes are stable.
+        /// The error kinds that callers can branch on. Their codes are stable.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum Kind { $( $(#[$meta])* $kind ),+ }
 
@@ -29,7 +29,6 @@ macro_rules! kinds {
 kinds! {
     /// A header or parameter is malformed, or two of them contradict each other.
     InvalidRequest = 400 "invalid_request" "The request is malformed";
-    /// The body is not a valid JSON object.
     InvalidJson = 400 "invalid_json" "The body is not a well-formed JSON object";
     /// A body field, a parameter, or a path segment has an invalid value.
     InvalidField = 400 "invalid_field" "A value is not allowed";
@@ -37,17 +36,15 @@ kinds! {
     UnknownField = 400 "unknown_field" "Unknown field or parameter";
     /// The query string contains a credential. Logs and proxies store query strings.
     CredentialInQuery = 400 "credential_in_query" "The query string contains a credential";
-    /// A value is above a cap of the policy.
     AbovePolicyCap = 400 "above_policy_cap" "The value exceeds a policy limit";
     /// The position is ahead of the cluster's log.
     PositionAhead = 400 "position_ahead" "The position is ahead of the cluster";
     /// A logout token or a signal is malformed, forged, or meant for another client.
     ProviderTokenInvalid = 400 "provider_token_invalid" "The identity provider's token was rejected";
-    /// No API key was sent.
     ApiKeyMissing = 401 "api_key_missing" "An API key is required";
     /// The API key is unknown, has expired or was replaced.
     ApiKeyInvalid = 401 "api_key_invalid" "The API key is not valid";
-    /// The request that a proxy wants checked has no credential.
+    /// A forward-auth request contains no credential.
     TokenMissing = 401 "token_missing" "A token is required";
     /// The JWT has expired, and this route does not exchange it.
     TokenExpired = 401 "token_expired" "The token has expired";
@@ -55,13 +52,12 @@ kinds! {
     TokenInvalid = 401 "token_invalid" "The credential is not valid";
     /// No stored session has this credential.
     SessionNotFound = 401 "session_not_found" "No such session";
-    /// The session was revoked, or ended to make room for a newer one.
+    /// The session was revoked, or evicted by a newer one.
     SessionRevoked = 401 "session_revoked" "The session was revoked";
     /// The session has reached its idle timeout or its absolute lifetime.
     SessionExpired = 401 "session_expired" "The session has expired";
-    /// The session continues, but this JWT is from before a change that applies at once.
+    /// The session is active, but an update has invalidated this JWT.
     SessionChanged = 401 "session_changed" "The session has changed";
-    /// The JWT expired too long ago to be exchanged.
     JwtTooOld = 401 "jwt_too_old_to_refresh" "The JWT expired too long ago to be exchanged";
     /// A retired refresh token was presented, so its session was revoked.
     RefreshTokenReused = 401 "refresh_token_reused" "The refresh token was reused";
@@ -69,80 +65,55 @@ kinds! {
     Reauthenticate = 401 "reauthentication_required" "The user must authenticate again";
     /// The session belongs to another application.
     ForeignToken = 400 "unauthorized_client" "The token belongs to another client";
-    /// The API key lacks a scope.
     InsufficientScope = 403 "insufficient_scope" "The API key lacks a scope";
     /// No such route on this listener.
     NoRoute = 404 "not_found" "There is no such resource";
-    /// No stored session has the id in the path.
+    /// No stored session has the requested ID.
     UnknownSession = 404 "session_not_found" "No such session";
     /// The session has no data, or it has ended.
     NoData = 404 "data_not_found" "The session has no data";
-    /// The subscriber is not connected to this node.
     UnknownSubscriber = 404 "subscriber_not_found" "No such subscriber on this node";
-    /// The request names a node that is not a member.
     UnknownMember = 404 "member_not_found" "No such cluster member";
-    /// No signing key on the keyring has the key id in the path.
     UnknownSigningKey = 404 "key_not_found" "No such signing key";
-    /// The cluster has no CA.
     NoCa = 404 "ca_not_found" "The cluster has no CA";
-    /// No API key has the id in the path.
     UnknownApiKey = 404 "api_key_not_found" "No such API key";
-    /// No application has the name.
     UnknownApplication = 404 "application_not_found" "No such application";
-    /// No provider has the name in the path.
     UnknownProvider = 404 "provider_not_found" "No such identity provider";
-    /// No webhook has the name in the path.
     UnknownWebhook = 404 "webhook_not_found" "No such webhook";
-    /// No invitation has the id in the path.
     UnknownInvitation = 404 "invitation_not_found" "No such invitation";
-    /// No receipt is kept for the position in the path.
     UnknownReceipt = 404 "receipt_not_found" "No such receipt";
-    /// The path exists, but does not take this method.
     MethodNotAllowed = 405 "method_not_allowed" "The method is not allowed here";
-    /// The body did not arrive in time.
     BodyTimeout = 408 "request_timeout" "The body did not arrive in time";
-    /// The user has as many sessions as the policy allows.
     SessionLimit = 409 "session_limit_reached" "The user has reached the maximum number of active sessions";
-    /// The application has chosen a token that another active session has.
+    /// Another active session already uses the application-supplied token.
     TokenTaken = 409 "session_token_taken" "Another session has this token";
     /// The session has ended and can no longer be changed.
     SessionEnded = 409 "session_ended" "The session has ended";
-    /// The provider has reported the logout of this login before the session could start.
+    /// The provider reported the logout before the session could start.
     LoggedOut = 409 "logged_out_at_provider" "The user has logged out at the identity provider";
-    /// The current state does not allow the request.
     Conflict = 409 "conflict" "The current state does not allow the request";
-    /// The next signing key has not been published for its lead time.
     NextKeyTooYoung = 409 "next_key_too_young" "The next signing key was published too recently to sign";
-    /// A member lacks the cluster secret that is to encrypt the signing keys.
+    /// A member is missing the cluster secret needed to encrypt the signing keys.
     SecretLacking = 409 "cluster_secret_lacking" "A node is missing the cluster secret";
-    /// The request was already done under this `Idempotency-Key`, but its response cannot be built
-    /// again.
+    /// The request was already applied with this `Idempotency-Key`, but its response cannot be
+    /// rebuilt.
     FirstAnswerGone = 410 "first_answer_gone" "The request was already applied, and its response is no longer available";
-    /// `If-Match` names another version.
+    /// `If-Match` specifies a different version.
     VersionMismatch = 412 "version_mismatch" "The version does not match";
-    /// The body is too large.
     BodyTooLarge = 413 "body_too_large" "The body is too large";
-    /// The route does not take bodies of this content type.
     UnsupportedMediaType = 415 "unsupported_media_type" "The content type of the body is not supported";
-    /// The `Idempotency-Key` was used with another body.
     IdempotencyKeyReused = 422 "idempotency_key_reused" "The Idempotency-Key was used for a different request";
-    /// The cluster cannot remember one more write with an `Idempotency-Key`.
     TooManyIdempotentWrites = 429 "too_many_keyed_writes" "The cluster cannot record more writes with an Idempotency-Key";
-    /// The API key has as many streams on this node as it may have.
     TooManyStreams = 429 "too_many_streams" "The API key has too many streams on this node";
-    /// A bug of this node.
     Internal = 500 "internal" "The node encountered an internal error";
     /// Definitely not applied: no leader could be reached.
     NoLeader = 503 "no_leader" "The cluster has no leader";
-    /// The node belongs to no cluster yet.
     NotFormed = 503 "not_formed" "The node does not belong to a cluster yet";
-    /// The node's cluster secrets cannot decrypt the signing keys.
     SigningKeysClosed = 503 "signing_keys_closed" "The node cannot decrypt the signing keys";
-    /// The node cannot fetch the public keys of a provider.
     ProviderKeysMissing = 503 "provider_keys_missing" "The node cannot fetch the identity provider's keys";
-    /// A logout of a provider was not committed in time. Providers repeat a 503, if anything.
+    /// A provider's logout was not committed in time. Uses 503, the status that providers are most
+    /// likely to retry.
     LogoutUnconfirmed = 503 "logout_unconfirmed" "The logout may not have been stored";
-    /// The node cannot prove that its state is recent enough.
     NodeStale = 503 "node_stale" "The node cannot prove that it is up to date";
     /// Definitely not applied: a node or cluster limit has been reached.
     Overloaded = 503 "overloaded" "A node or cluster limit has been reached";
@@ -155,13 +126,13 @@ kinds! {
 }
 
 impl Kind {
-    /// The HTTP status.
+    /// Returns the HTTP status.
     #[must_use]
     pub fn status(self) -> u16 {
         self.status_code_title().0
     }
 
-    /// The stable name that callers branch on.
+    /// Returns the stable error code.
     #[must_use]
     pub fn code(self) -> &'static str {
         self.status_code_title().1
@@ -172,47 +143,43 @@ impl Kind {
     }
 }
 
-/// An error: its cause, and a sentence for the caller. It contains no secret.
+/// An error kind with a message for the caller. Never contains secrets.
 #[derive(Clone, Debug)]
 pub struct Problem {
     kind: Kind,
     detail: String,
-    /// Whether the error is final: no newer write can remove its cause.
+    /// Whether the error would persist even if this node caught up.
     is_final: bool,
-    /// What has refused the call, if the kind does not tell.
     refused: Option<RefusedBy>,
-    /// The hash of the API key that was refused, for the audit log.
+    /// The hash of the rejected API key, for the audit log.
     key: Option<Box<SecretHash>>,
 }
 
-/// What the [`Kind`] of a refusal does not tell.
+/// A more specific cause than [`Kind`] provides.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RefusedBy {
-    /// A limit of the replicated state. It lasts until sessions end or the policy changes.
+    /// The replicated state is full until sessions end or the policy changes.
     Capacity,
-    /// Another session with the same token.
+    /// Another session has the same token.
     Token,
-    /// The size of a stored value.
     Size,
-    /// A string where a hash is needed, or the reverse.
+    /// The key holds a string where a hash is required, or vice versa.
     Type,
-    /// A scope that the API key lacks.
     Scope(&'static str),
-    /// A check of a provider's token, with its error code of RFC 8935.
+    /// A provider's token is invalid. Contains the RFC 8935 error code.
     ProviderToken(&'static str),
-    /// Factors that are too few or too old, with the required ones as parameters of RFC 9470.
+    /// Contains the RFC 9470 challenge parameters.
     Factors(String),
-    /// The method of a request, with the allowed ones.
+    /// Contains the allowed methods.
     Method(String),
 }
 
 impl Problem {
-    /// Whether the replicated state has no room. Other overloads pass within moments.
+    /// Returns whether the state or disk is full, as opposed to a transient overload.
     pub fn is_full(&self) -> bool {
         self.refused == Some(RefusedBy::Capacity) || self.kind == Kind::DiskFull
     }
 
-    /// The scope that the API key lacks.
     pub fn lacking_scope(&self) -> Option<&'static str> {
         match self.refused {
             Some(RefusedBy::Scope(scope)) => Some(scope),
@@ -220,12 +187,11 @@ impl Problem {
         }
     }
 
-    /// Whether `apply` has found another session under the token.
     pub(crate) fn is_taken(&self) -> bool {
         self.refused == Some(RefusedBy::Token)
     }
 
-    /// A problem of this kind; `detail` is a sentence for the caller.
+    /// Creates an error. `detail` is shown to the caller.
     pub fn new(kind: Kind, detail: impl Into<String>) -> Self {
         Self {
             kind,
@@ -236,7 +202,7 @@ impl Problem {
         }
     }
 
-    /// The token of a provider is refused. `err` is the error code of RFC 8935.
+    /// Creates the error for a rejected provider token. `code` is the RFC 8935 error code.
     pub fn provider_token(err: &'static str, detail: impl Into<String>) -> Self {
         Self {
             refused: Some(RefusedBy::ProviderToken(err)),
@@ -244,12 +210,11 @@ impl Problem {
         }
     }
 
-    /// An invalid value in the body, the query string or the path. `detail` names it.
+    /// Creates the error for an invalid value in the body, query string, or path.
     pub fn field(detail: impl Into<String>) -> Self {
         Self::new(Kind::InvalidField, detail)
     }
 
-    /// A stored value is too large.
     pub(crate) fn too_large(detail: impl Into<String>) -> Self {
         Self {
             refused: Some(RefusedBy::Size),
@@ -257,7 +222,7 @@ impl Problem {
         }
     }
 
-    /// The key has a string where a hash is needed, or the reverse. Clients compare the text.
+    /// Creates the error for a string/hash type mismatch. Redis clients match on this message.
     #[must_use]
     pub fn wrong_type() -> Self {
         Self {
@@ -266,14 +231,12 @@ impl Problem {
         }
     }
 
-    /// Whether this is the cause.
     #[must_use]
     pub fn is_by(&self, cause: &RefusedBy) -> bool {
         self.refused.as_ref() == Some(cause)
     }
 
-    /// The session's factors are too few or too old (RFC 9470); `wanted` are the parameters of the
-    /// challenge.
+    /// Creates an RFC 9470 step-up error for factors that are too weak or too old.
     pub(crate) fn reauthenticate(detail: impl Into<String>, wanted: &str) -> Self {
         Self {
             refused: Some(RefusedBy::Factors(wanted.to_owned())),
@@ -281,7 +244,6 @@ impl Problem {
         }
     }
 
-    /// The API key lacks this scope.
     pub fn scope(scope: &'static str) -> Self {
         Self {
             refused: Some(RefusedBy::Scope(scope)),
@@ -292,8 +254,8 @@ impl Problem {
         }
     }
 
-    /// Adds a sentence for a write with an `Idempotency-Key`: only this attempt was certainly not
-    /// done, and an earlier one may have succeeded.
+    /// Appends a warning that an earlier attempt with the same `Idempotency-Key` may have been
+    /// applied, even though this one was not.
     #[must_use]
     pub fn of_one_attempt(mut self) -> Self {
         if self.kind.status() == 503 {
@@ -303,7 +265,7 @@ impl Problem {
         self
     }
 
-    /// Marks the error as final: no newer write can remove its cause.
+    /// Marks the error as one that catching up cannot resolve.
     #[must_use]
     pub fn mark_final(self) -> Self {
         Self {
@@ -312,8 +274,8 @@ impl Problem {
         }
     }
 
-    /// Whether a write that this node has not applied yet may remove the cause. Such an error is
-    /// sent only after the node has caught up.
+    /// Returns whether stale state could have caused this error. If so, the node must catch up
+    /// before returning it.
     pub fn may_be_outdated(&self) -> bool {
         let lifted = [
             Kind::AbovePolicyCap,
@@ -332,7 +294,7 @@ impl Problem {
         !self.is_final && lifted.contains(&self.kind)
     }
 
-    /// The path does not take this method. `allow` lists those that it takes.
+    /// Creates a 405 error. `allow` lists the supported methods.
     pub fn method(allow: String) -> Self {
         let detail = format!("this path accepts only {allow}");
         Self {
@@ -341,7 +303,7 @@ impl Problem {
         }
     }
 
-    /// Names the API key that the error is about. The response does not show it.
+    /// Attaches the rejected API key's hash for the audit log. It is not included in the response.
     pub fn of_key(self, hash: Option<SecretHash>) -> Self {
         Self {
             key: hash.map(Box::new).or(self.key),
@@ -349,23 +311,20 @@ impl Problem {
         }
     }
 
-    /// The hash of the API key that was refused, if one was.
     pub fn key(&self) -> Option<SecretHash> {
         self.key.as_deref().copied()
     }
 
-    /// What has refused the call, if the kind does not tell.
     pub fn refused(&self) -> Option<&RefusedBy> {
         self.refused.as_ref()
     }
 
-    /// The cause.
     #[must_use]
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// The sentence for the caller.
+    /// Returns the message for the caller.
     #[must_use]
     pub fn detail(&self) -> &str {
         &self.detail

@@ -163,7 +163,7 @@ impl From<MembershipError> for Problem {
     }
 }
 
-/// The error when no snapshot was built. It contains the reason, because the caller is an operator.
+/// Reports a failed snapshot. The reason is included because the caller is an operator.
 pub fn no_snapshot(reason: &str) -> Problem {
     tracing::warn!(target: LOG_TARGET, reason, "no snapshot was built");
     Problem::new(Kind::Internal, format!("no snapshot was built: {reason}"))
@@ -201,8 +201,8 @@ impl From<ActError> for Problem {
     }
 }
 
-/// The error for a write that was applied when the JWT could not be issued afterward. It must not
-/// suggest that no changes were made.
+/// Reports that a write was applied but its JWT could not be issued. The message must not suggest
+/// that no changes were made.
 pub(crate) fn after_done(done: &str, error: ActError) -> Problem {
     let problem = Problem::from(error);
     let cause = cause_in(&problem);
@@ -214,13 +214,12 @@ pub(crate) fn after_done(done: &str, error: ActError) -> Problem {
     )
 }
 
-/// Extracts the cause from an error message, which is the part before the first semicolon. An error
-/// about a larger request omits the rest, which may state that no changes were made.
+/// Returns the message up to its first semicolon, for embedding in another error. The rest is
+/// dropped because it may claim that no changes were made.
 pub fn cause_in(problem: &Problem) -> &str {
     problem.detail().split("; ").next().unwrap_or_default()
 }
 
-/// The error when this node has no key to sign with, although its cluster has formed.
 fn keys_closed() -> Problem {
     Problem::new(
         Kind::SigningKeysClosed,
@@ -228,7 +227,6 @@ fn keys_closed() -> Problem {
     )
 }
 
-/// The error when no JWT could be made.
 pub fn not_minted(error: MintError) -> Problem {
     match error {
         MintError::NoSigningKey => keys_closed(),
@@ -249,8 +247,7 @@ pub fn not_minted(error: MintError) -> Problem {
     }
 }
 
-/// The error while the cluster does not know the time after an outage. It says what an operator
-/// can do.
+/// Reports that the cluster cannot determine the time after an outage.
 pub(crate) fn clock_unconfirmed() -> Problem {
     let why = "the cluster was down and cannot determine from its clocks for how long";
     Problem::new(
@@ -261,7 +258,6 @@ pub(crate) fn clock_unconfirmed() -> Problem {
     )
 }
 
-/// The error when no stored session has the credential.
 pub(crate) fn unknown_credential() -> Problem {
     Problem::new(
         Kind::SessionNotFound,
@@ -306,7 +302,6 @@ fn expired(idle: bool, at: Timestamp) -> Problem {
     )
 }
 
-/// The error of a node that belongs to no cluster yet.
 pub fn not_formed() -> Problem {
     Problem::new(
         Kind::NotFormed,
@@ -314,8 +309,7 @@ pub fn not_formed() -> Problem {
     )
 }
 
-/// The error for a command that was refused when it was applied. An unknown session is 404, an
-/// ended one 409.
+/// Converts a rejection from `apply` into an error.
 pub fn refused(refusal: Refusal) -> Problem {
     let refused = match refusal {
         Refusal::Overloaded(_) => Some(RefusedBy::Capacity),
@@ -511,7 +505,6 @@ fn problem_of_refusal(refusal: Refusal) -> Problem {
     }
 }
 
-/// The error for an audience that cannot be that of a new application.
 pub fn audience_taken() -> Problem {
     Problem::new(
         Kind::Conflict,
@@ -519,7 +512,6 @@ pub fn audience_taken() -> Problem {
     )
 }
 
-/// The error for an `Idempotency-Key` that was used with another body or query.
 pub(crate) fn other_body() -> Problem {
     Problem::new(
         Kind::IdempotencyKeyReused,
@@ -527,8 +519,8 @@ pub(crate) fn other_body() -> Problem {
     )
 }
 
-/// The error for a write that was already applied under its `Idempotency-Key`, but whose response
-/// cannot currently be replayed.
+/// Reports that an idempotent write was already applied but its response cannot currently be
+/// replayed.
 pub(crate) fn done_before() -> Problem {
     Problem::new(
         Kind::OutcomeUnknown,
@@ -536,7 +528,6 @@ pub(crate) fn done_before() -> Problem {
     )
 }
 
-/// The error for a change of a session that has ended.
 pub fn ended(id: SessionId) -> Problem {
     Problem::new(
         Kind::SessionEnded,
@@ -544,7 +535,7 @@ pub fn ended(id: SessionId) -> Problem {
     )
 }
 
-/// The error for an outcome that this command cannot have. That is a bug.
+/// Reports an outcome that `command` should never produce, which indicates a bug.
 pub(crate) fn surprise(command: &'static str) -> Problem {
     tracing::error!(target: LOG_TARGET, command, "a command had an unexpected outcome");
     Problem::new(

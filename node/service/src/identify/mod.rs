@@ -16,10 +16,9 @@ use curfew_model::domain::{
 use curfew_state::State;
 use std::sync::Arc;
 
-/// The longest accepted API key, bytes.
 pub const API_KEY_MAX_BYTES: usize = 512;
 
-/// Whether a string has the form of an API key.
+/// Returns whether `text` is a well-formed API key.
 pub fn is_api_key(text: &str) -> bool {
     !text.is_empty()
         && text.len() <= API_KEY_MAX_BYTES
@@ -27,10 +26,10 @@ pub fn is_api_key(text: &str) -> bool {
 }
 
 impl Service {
-    /// Finds the holder of an API key.
+    /// Identifies the caller by API key.
     ///
     /// # Errors
-    /// When the key is not valid, or the barrier failed.
+    /// Fails if the key is invalid or the barrier fails.
     pub async fn identify(&self, hash: &SecretHash) -> Result<Caller, Problem> {
         let known = ApiKeyLookup::find(self, hash);
         if known.has(hash) || self.cluster.cluster_id().is_none() {
@@ -40,23 +39,23 @@ impl Service {
         self.current_caller(hash)
     }
 
-    /// The same by this node's current state.
+    /// Identifies the caller by API key, using only local state.
     ///
     /// # Errors
-    /// When the key is not valid.
+    /// Fails if the key is invalid.
     pub fn current_caller(&self, hash: &SecretHash) -> Result<Caller, Problem> {
         ApiKeyLookup::find(self, hash).caller(self, hash)
     }
 
-    /// Whether this node knows an API key, which may have expired or been replaced.
+    /// Returns whether this node recognizes the API key, even if it has expired or been replaced.
     pub fn knows_api_key(&self, hash: &SecretHash) -> bool {
         ApiKeyLookup::find(self, hash).has(hash)
     }
 
-    /// Finds the user whose session token was sent.
+    /// Identifies an end user by session token.
     ///
     /// # Errors
-    /// Why the token is refused.
+    /// Fails unless the token belongs to a user's active session.
     pub async fn identify_user(&self, token: TokenHash) -> Result<Caller, Problem> {
         if self.cluster.cluster_id().is_none() {
             return Err(problems::not_formed());
@@ -80,7 +79,8 @@ impl Service {
         })
     }
 
-    /// The active session of a console. A node that is not fresh would not know that it was revoked.
+    /// Looks up an active console session. Fails on a stale node, which could have missed a
+    /// revocation.
     pub(crate) fn console_session(&self, token: &TokenHash) -> Result<Arc<Session>, Problem> {
         self.must_be_fresh()?;
         let (now, state) = (self.cluster.now(), self.cluster.view().read());
@@ -92,8 +92,8 @@ impl Service {
             .ok_or_else(signed_out)
     }
 
-    /// Waits for a barrier. A separate limit applies to unknown callers, so that a flood of wrong keys
-    /// does not block those with known keys.
+    /// Waits for a barrier. Unknown callers have a separate limit, so a flood of invalid keys
+    /// cannot block valid callers.
     pub(crate) async fn catch_up_for_unknown(&self) -> Result<(), Problem> {
         let place = self.unknown_keys.try_acquire();
         let _place = place.map_err(|_| Problem::from(BarrierError::Overloaded))?;
@@ -103,11 +103,11 @@ impl Service {
 }
 
 impl ServiceCall<'_> {
-    /// Checks the caller's API key or session again. To be called after a wait for other nodes: it may
-    /// have been revoked in the meantime.
+    /// Rechecks the caller's API key or session. Call this after waiting for other nodes, because
+    /// it may have been revoked in the meantime.
     ///
     /// # Errors
-    /// When it is not valid any more.
+    /// Fails if the credential is no longer valid.
     pub fn check_caller(self) -> Result<(), Problem> {
         match (&self.caller.who, &self.caller.token) {
             (Who::User(..), Some(token)) => {
@@ -122,7 +122,6 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error when a console has no valid session.
 pub(crate) fn signed_out() -> Problem {
     Problem::new(
         Kind::ApiKeyInvalid,
@@ -130,7 +129,7 @@ pub(crate) fn signed_out() -> Problem {
     )
 }
 
-/// The active session of a user that has this token.
+/// Looks up an active user session by token.
 pub(crate) fn user_session(
     state: &State,
     token: &TokenHash,
@@ -156,19 +155,18 @@ pub(crate) fn user_session(
     Ok(session)
 }
 
-/// What this node knows about an API key that was sent.
+/// The result of looking up an API key on this node.
 struct ApiKeyLookup {
     /// The hash of the cluster's root key; `None` until the cluster has formed.
     cluster_root: Option<SecretHash>,
-    /// The hash of the root key in this node's settings. It is valid until the cluster has formed.
-    /// Afterwards it only selects a better error text.
+    /// The hash of the root key in this node's configuration. Once the cluster has formed, it is
+    /// used only to improve the error message.
     own_root: Option<SecretHash>,
-    /// The API key whose current or previous secret has the hash that was sent.
+    /// The API key whose current or previous secret matches the hash.
     api_key: Option<Arc<ApiKey>>,
 }
 
 impl ApiKeyLookup {
-    /// Looks up a hash in the replicated state and in this node's settings.
     fn find(service: &Service, hash: &SecretHash) -> Self {
         let state = service.cluster.view().read();
         Self {
@@ -178,7 +176,7 @@ impl ApiKeyLookup {
         }
     }
 
-    /// Whether the hash belongs to a known key, which may have expired or been replaced.
+    /// Returns whether the hash matches a key, even an expired or replaced one.
     fn has(&self, hash: &SecretHash) -> bool {
         self.api_key.is_some() || self.is_root(hash)
     }
@@ -189,7 +187,7 @@ impl ApiKeyLookup {
             .is_some_and(|root| tokens::keys_equal(&root, hash))
     }
 
-    /// Finds the caller that has this key, and notes that the key was used.
+    /// Identifies the caller and records the key's use.
     fn caller(self, service: &Service, hash: &SecretHash) -> Result<Caller, Problem> {
         let now = if self.is_timed() {
             service.cluster.now()
@@ -205,16 +203,15 @@ impl ApiKeyLookup {
         Ok(caller)
     }
 
-    /// Whether the key can expire or be replaced.
     fn is_timed(&self) -> bool {
         self.api_key.is_some()
     }
 
-    /// Finds the caller that has this key at `now`. The time matters only if [`Self::is_timed`].
+    /// Identifies the caller. `now` is ignored unless the key can expire.
     ///
     /// # Errors
-    /// [`Kind::ApiKeyInvalid`], or [`Kind::NotFormed`] on a node without a cluster, which knows
-    /// only the root key of its settings.
+    /// [`Kind::ApiKeyInvalid`], or [`Kind::NotFormed`] for anything but the configured root key
+    /// before the cluster has formed.
     fn identify(self, hash: &SecretHash, now: Timestamp) -> Result<Caller, Problem> {
         let invalid = |detail: &str| Err(Problem::new(Kind::ApiKeyInvalid, detail));
         if self.is_root(hash) {

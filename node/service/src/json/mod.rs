@@ -22,28 +22,26 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Number, Value};
 use std::fmt;
 
-/// The deepest nesting of arrays and objects in a body.
+/// Maximum nesting depth of arrays and objects.
 const BODY_DEPTH_MAX: usize = 32;
 
-/// The byte-order mark. Some clients send it before the JSON text, which RFC 8259, section 8.1,
-/// forbids.
+/// Some clients prepend a byte-order mark, which RFC 8259, section 8.1, forbids.
 const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// Reads any JSON value strictly: without repeated members, and nested at most `BODY_DEPTH_MAX`
-/// deep.
+/// Parses any JSON value, rejecting duplicate fields and nesting deeper than `BODY_DEPTH_MAX`.
 ///
 /// # Errors
-/// The error of the parser, which names the line and the column.
+/// Returns the parser's error, which includes the line and column.
 pub fn read_value(bytes: &[u8]) -> serde_json::Result<Value> {
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     let value = StrictValue { depth: 0 }.deserialize(&mut reader)?;
     reader.end().map(|()| value)
 }
 
-/// Reads a body into an object.
+/// Parses a body as a JSON object.
 ///
 /// # Errors
-/// [`Kind::InvalidJson`] for anything but one JSON object without repeated members.
+/// [`Kind::InvalidJson`] unless the body is a single object without duplicate fields.
 pub fn parse_object(bytes: &[u8]) -> Result<JsonObject, Problem> {
     if bytes.starts_with(BYTE_ORDER_MARK) {
         return Err(Problem::new(
@@ -76,14 +74,13 @@ pub fn parse_object(bytes: &[u8]) -> Result<JsonObject, Problem> {
     }
 }
 
-/// Reads a body into a request. Nearly all bodies are valid and contain no nested object or array:
-/// these are read in one pass. Every other body is read strictly, which also finds the error to
-/// report.
+/// Parses a body into a request type. Most bodies are valid and flat, and take a single-pass fast
+/// path. The rest go through the strict parser, which also produces the error message.
 ///
 /// # Errors
-/// As [`parse_object`] and [`JsonObject::read`].
+/// See [`parse_object`] and [`JsonObject::deserialize`].
 pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
-    // Without an early exit, the compiler makes this compare many bytes at once.
+    // Avoid short-circuiting so that the compiler can vectorize the scan.
     let has_nested = |rest: &[u8]| {
         rest.iter()
             .fold(false, |found, byte| found | matches!(byte, b'{' | b'['))
@@ -97,17 +94,15 @@ pub fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     }
 }
 
-/// One JSON object as it was sent.
+/// A parsed but untyped JSON object.
 #[derive(Debug)]
 pub struct JsonObject {
     members: Map<String, Value>,
-    /// The error for an integer that was rounded. It is reported only if the body has no other
-    /// error.
+    /// The error for an integer that lost precision. Any other error takes precedence.
     rounded: Option<Problem>,
 }
 
 impl JsonObject {
-    /// An object without members, for a request without a body.
     pub fn none() -> Self {
         Self {
             members: Map::new(),
@@ -115,29 +110,26 @@ impl JsonObject {
         }
     }
 
-    /// Whether it has a member of this name.
     pub fn has(&self, member: &str) -> bool {
         self.members.contains_key(member)
     }
 
-    /// The length of the text in this member, bytes. 0 if the member is absent or no text.
+    /// Returns the byte length of a string field, or 0 if it is missing or not a string.
     pub fn text_bytes(&self, member: &str) -> usize {
         let text = self.members.get(member).and_then(Value::as_str);
         text.map_or(0, str::len)
     }
 
-    /// Takes out the error for a rounded integer, so that the caller can report the errors of its
-    /// own checks first.
+    /// Takes the rounding error, so that the caller can report its own validation errors first.
     pub fn take_rounding_error(&mut self) -> Option<Problem> {
         self.rounded.take()
     }
 
-    /// Reads the members into the fields of a request.
+    /// Deserializes the object into a request type.
     ///
     /// # Errors
-    /// [`Kind::UnknownField`] for a member that the request does not have; [`Kind::InvalidField`]
-    /// for one that is missing or of another type, and for an integer of more than 64 bits. The
-    /// text names the member.
+    /// [`Kind::UnknownField`] for an unrecognized field. [`Kind::InvalidField`] for a missing or
+    /// mistyped field, or an integer that exceeds 64 bits.
     pub fn read<T: DeserializeOwned>(self) -> Result<T, Problem> {
         let request = typed::read(self.members)?;
         self.rounded.map_or(Ok(request), Err)
@@ -173,7 +165,7 @@ impl<'de> Deserialize<'de> for DateTime {
 /// Checks that a list has at most `max` entries.
 ///
 /// # Errors
-/// [`Kind::InvalidField`] that names the list.
+/// [`Kind::InvalidField`] if the list is too long.
 pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> {
     if count > max {
         Err(Problem::field(format!(
@@ -184,15 +176,15 @@ pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> 
     }
 }
 
-/// The canonical JSON text of an object: members in byte order, no spaces.
+/// Serializes an object with sorted keys and no whitespace.
 pub fn canonical(members: &Map<String, Value>) -> String {
     let mut object = Value::Object(members.clone());
-    // Any dependency may enable the feature of `serde_json` that keeps the original order.
+    // Sort explicitly, because any dependency may enable `serde_json`'s `preserve_order`.
     object.sort_all_objects();
     object.to_string()
 }
 
-/// The nesting depth of an object; 1 if it contains no object and no array.
+/// Returns an object's nesting depth, which is 1 for a flat object.
 pub(crate) fn depth_of(members: &Map<String, Value>) -> usize {
     1 + members.values().map(depth).max().unwrap_or(0)
 }
@@ -205,7 +197,7 @@ fn depth(value: &Value) -> usize {
     }
 }
 
-/// Reads a JSON value. Refuses repeated members and nesting that is too deep.
+/// A visitor that rejects duplicate fields and excessive nesting.
 struct StrictValue {
     depth: usize,
 }

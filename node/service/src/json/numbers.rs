@@ -1,8 +1,8 @@
 //! Finds integers that would be rounded.
 //!
-//! `serde_json` silently turns an integer of more than 64 bits into a float, and the float does not
-//! show how the number was written. So if a value contains a float that large, this module reads
-//! the text again.
+//! `serde_json` silently converts integers that exceed 64 bits to floats. If a parsed value
+//! contains a float that large, this module rescans the source to see whether it was written as an
+//! integer.
 
 use super::text::path_text;
 use crate::error::Problem;
@@ -11,11 +11,11 @@ use serde_path_to_error::Segment;
 
 /// 2^63. An integer that does not fit into 64 bits becomes a float of at least this size.
 const LARGE: f64 = 9_223_372_036_854_775_808.0;
-/// The most characters of a number that an error text repeats.
+/// Maximum number of digits quoted in an error message.
 const SHOWN_MAX_CHARS: usize = 40;
 
-/// The error for the first integer of more than 64 bits in `json`. `value` is the result of parsing
-/// `json`.
+/// Returns an error for the first integer in `json` that exceeds 64 bits. `value` is the parsed
+/// form of `json`.
 pub(super) fn rounded(value: &Value, json: &[u8]) -> Option<Problem> {
     if has_large_float(value) {
         find(json)
@@ -35,7 +35,7 @@ fn has_large_float(value: &Value) -> bool {
     }
 }
 
-/// Reads valid JSON once, up to the first integer that is too large.
+/// Scans valid JSON for the first integer that exceeds 64 bits.
 fn find(json: &[u8]) -> Option<Problem> {
     let (mut path, mut last_string, mut at) = (Vec::new(), &json[..0], 0);
     while let Some(byte) = json.get(at) {
@@ -62,7 +62,7 @@ fn find(json: &[u8]) -> Option<Problem> {
     None
 }
 
-/// The length of the string or number that begins here; 1 for any other character.
+/// Returns the length of the leading string or number, or 1 for any other character.
 fn token_length(json: &[u8]) -> usize {
     let length = match json[0] {
         b'"' => {

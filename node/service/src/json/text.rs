@@ -5,12 +5,12 @@ use curfew_crypto::tokens::API_KEY_PREFIX;
 use curfew_model::domain::SESSION_TOKEN_PREFIX;
 use serde_path_to_error::Segment;
 
-/// Whether a string looks like a JWT.
+/// Returns whether `text` looks like a JWT.
 pub fn is_jwt(text: &str) -> bool {
     text.starts_with("eyJ") && text.matches('.').count() == 2
 }
 
-/// Whether a caller-supplied string looks like a credential or contains one.
+/// Returns whether `text` appears to contain a credential.
 pub fn holds_credential(text: &str) -> bool {
     let ours = [SESSION_TOKEN_PREFIX, API_KEY_PREFIX, INVITATION_PREFIX]
         .iter()
@@ -18,8 +18,8 @@ pub fn holds_credential(text: &str) -> bool {
     is_jwt(text) || ours || text.to_ascii_lowercase().starts_with("bearer ")
 }
 
-/// A name from a caller, shortened and without control characters, for use in an error text. A
-/// credential is never repeated.
+/// Makes a caller-supplied name safe to quote by truncating it, replacing control characters, and
+/// redacting credentials.
 pub fn printable(name: &str) -> String {
     const NAME_MAX_CHARS: usize = 64;
     if holds_credential(name) {
@@ -31,7 +31,7 @@ pub fn printable(name: &str) -> String {
         .collect()
 }
 
-/// The path of a value in a body, such as `factors[0].method`.
+/// Formats a JSON path, such as `factors[0].method`.
 pub(super) fn path_text(path: &[Segment]) -> String {
     let mut text = String::new();
     for step in path {

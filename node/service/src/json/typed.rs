@@ -13,18 +13,15 @@ use serde_path_to_error::Segment;
 use std::borrow::Cow;
 use std::fmt;
 
-/// 2^53. Every whole number below it is exact as a float.
+/// 2^53. An `f64` represents every integer below this exactly.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// Reads the members into a request.
-///
-/// # Errors
-/// See [`JsonObject::read`](super::JsonObject::read).
+/// Deserializes `fields` into a request type.
 pub(super) fn read<T: DeserializeOwned>(members: Map<String, Value>) -> Result<T, Problem> {
     serde_path_to_error::deserialize(MemberDeserializer(Value::Object(members))).map_err(problem)
 }
 
-/// What is wrong with a value. The text follows the path of that value.
+/// A deserialization error. Its message is appended to the value's path.
 #[derive(Debug, thiserror::Error)]
 enum BodyError {
     #[error("is not recognized")]
@@ -39,7 +36,8 @@ fn problem(error: serde_path_to_error::Error<BodyError>) -> Problem {
     let mut path: Vec<Segment> = error.path().iter().cloned().collect();
     let cause = error.into_inner();
     match (&cause, path.last()) {
-        // Most types refuse a name while they read it, and then it is in the path already.
+        // Most types reject an unknown field while reading its name, so the path already includes
+        // it.
         (BodyError::Unknown(name), Some(Segment::Map { key })) if key == name => {}
         (BodyError::Unknown(name) | BodyError::Missing(name), _) => {
             path.push(Segment::Map { key: name.clone() })
@@ -97,7 +95,7 @@ impl serde::de::Error for BodyError {
     }
 }
 
-/// Translates serde's names of types into JSON terms.
+/// Translates serde's type names into JSON terms.
 fn words_for(expected: &str) -> &str {
     match expected {
         "u64" => "a whole number, 0 or more",
@@ -123,7 +121,7 @@ fn words_of(found: &Unexpected<'_>) -> Cow<'static, str> {
     }
 }
 
-/// Describes a value without repeating a string of the caller.
+/// Describes a value without quoting caller-supplied strings.
 pub(super) fn kind_of(value: &Value) -> Cow<'static, str> {
     words_of(&match value {
         Value::Null => Unexpected::Unit,
@@ -135,7 +133,7 @@ pub(super) fn kind_of(value: &Value) -> Cow<'static, str> {
     })
 }
 
-/// Unlike `Value`, it has errors that repeat no string of the caller.
+/// A `Value` deserializer whose errors never quote caller-supplied strings.
 struct MemberDeserializer(Value);
 
 impl<'de> Deserializer<'de> for MemberDeserializer {
@@ -161,7 +159,7 @@ impl<'de> Deserializer<'de> for MemberDeserializer {
         }
     }
 
-    /// A JSON number such as `600.0` is an integer too.
+    /// Also accepts whole-number floats such as `600.0`.
     fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, BodyError> {
         let float = self.0.as_f64().filter(|number| {
             self.0.is_f64() && number.fract() == 0.0 && (0.0..EXACT_MAX).contains(number)
@@ -363,8 +361,8 @@ mod tests {
     }
 
     proptest! {
-        /// Bodies with extra spaces, wrong types, repeated, unknown and missing members, and
-        /// integers that are too large.
+        /// Covers extra whitespace, wrong types, oversized integers, and duplicate, unknown, or
+        /// missing fields.
         #[test]
         fn fast_and_strict_reading_agree(
             members in prop::collection::vec("(\"(name|number|mode|n\\\\u0061me|x)\":([0-9]{1,21}|1e2|1.0|-1|null|\"(quorum|a|\\[|\\{)\"|\\{\"quorum\":null\\}))", 0..4),

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 const LOOK_UP_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// What the IANA registries of special addresses list as not global, multicast, the tunnels that embed
-/// an IPv4 address, and the host agent of Azure. Of IPv6, only 2000::/3 is global.
+/// Blocked ranges: IANA's non-global special-purpose addresses, multicast, tunnels that embed an
+/// IPv4 address, and Azure's host agent. In IPv6, only 2000::/3 is global.
 static INTERNAL: LazyLock<Vec<IpNetwork>> = LazyLock::new(|| {
     let networks = "0.0.0.0/8 10.0.0.0/8 100.64.0.0/10 127.0.0.0/8 168.63.129.16 169.254.0.0/16 \
         172.16.0.0/12 192.0.0.0/24 192.0.2.0/24 192.88.99.0/24 192.168.0.0/16 198.18.0.0/15 \
@@ -25,17 +25,15 @@ static INTERNAL: LazyLock<Vec<IpNetwork>> = LazyLock::new(|| {
     networks.map(|it| it.expect("a network")).collect()
 });
 
-/// Finds the addresses of a name.
 pub(super) type LookUp =
     Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + Send + Sync>;
 
-/// Asks the operating system.
 pub(super) fn look_up(name: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
     let found = tokio::net::lookup_host((name, 0));
     async { Ok(found.await?.map(|it| it.ip()).collect()) }.boxed()
 }
 
-/// The rule for the URLs of one scheme.
+/// A resolver that returns only the addresses allowed for one URL scheme.
 #[derive(Clone)]
 pub(super) struct AllowedAddresses {
     pub(super) listed: Arc<[IpNetwork]>,
@@ -46,7 +44,7 @@ pub(super) struct AllowedAddresses {
 impl AllowedAddresses {
     pub(super) fn evaluate(&self, address: IpAddr) -> Result<(), CallError> {
         let address = match address {
-            // NAT64 leads to the IPv4 address in the last bits.
+            // A NAT64 address routes to the IPv4 address in its last 32 bits.
             IpAddr::V6(it) if it.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
                 let [.., a, b, c, d] = it.octets();
                 Ipv4Addr::new(a, b, c, d).into()
@@ -62,7 +60,7 @@ impl AllowedAddresses {
         }
     }
 
-    /// The addresses of a name that are allowed; at least one.
+    /// Resolves a hostname to its allowed addresses. Fails if there are none.
     pub(super) async fn find(&self, name: &str) -> Result<Vec<IpAddr>, CallError> {
         let unknown =
             || CallError::Connection("the hostname did not resolve to any address".to_owned());

@@ -1,11 +1,8 @@
 //! Errors from outbound requests, and the limits that they refer to.
 
-/// The longest URL, bytes.
 pub(super) const URL_MAX_BYTES: usize = 2_048;
-/// The longest document, bytes.
 pub(super) const DOCUMENT_MAX_BYTES: usize = 256 * 1024;
 
-/// Why a call has failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CallError {
     #[error(

@@ -26,21 +26,21 @@ use std::time::Duration;
 const DOCUMENT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POST_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Where a node may call.
+/// Settings for outbound requests.
 #[derive(Clone, Debug, Default)]
 pub struct OutboundRules {
-    /// The networks that it may reach although they are internal, also without HTTPS.
+    /// Networks that are allowed even if they are internal or don't use HTTPS.
     pub allow_networks: Vec<IpNetwork>,
-    /// CAs that it trusts besides those of the operating system, as PEM.
+    /// PEM-encoded CAs to trust in addition to the system roots.
     pub ca_pem: Option<String>,
 }
 
-/// The client. It is built at its first use, so a node that calls nobody reads no CAs.
+/// The outbound HTTP client. It is initialized lazily, so CAs are loaded only when needed.
 pub struct Outbound {
     rules: OutboundRules,
     look_up: LookUp,
     document_timeout: Duration,
-    /// For `http` and for `https`. A resolver does not learn the scheme, so each has its own.
+    /// Separate clients for `http` and `https`, because a resolver cannot see the URL scheme.
     clients: [OnceLock<Result<Client, CallError>>; 2],
 }
 
@@ -54,8 +54,8 @@ impl Outbound {
         }
     }
 
-    /// Reads a URL, and refuses it if this node may not call it. A name without an address may get one
-    /// later, so it passes.
+    /// Parses a URL and checks that this node may call it. A hostname that does not resolve is
+    /// accepted, because it may resolve later.
     pub async fn check(&self, url: &str) -> Result<Url, CallError> {
         let url = self.parse(url)?;
         let allowed = self.allowed(&url);
@@ -88,7 +88,7 @@ impl Outbound {
         serde_json::from_slice(text).map_err(|_| CallError::NotJson)
     }
 
-    /// Posts JSON. Only the status of the response counts.
+    /// Posts JSON and discards the response body.
     pub(crate) async fn post(
         &self,
         url: &str,
@@ -106,7 +106,7 @@ impl Outbound {
         send(request.body(json), POST_WAIT_MAX).await.map(drop)
     }
 
-    /// The HTTP library asks no resolver about an IP address in a URL, so this judges that address.
+    /// Parses a URL. IP literals are checked here because they bypass the resolver.
     fn parse(&self, text: &str) -> Result<Url, CallError> {
         let url = Url::parse(text).ok().filter(|url| {
             text.len() <= URL_MAX_BYTES
@@ -137,7 +137,7 @@ impl Outbound {
                 .no_proxy()
                 .redirect(redirect::Policy::none())
                 .http1_only()
-                // Shorter than the usual servers keep an idle connection.
+                // Shorter than the keep-alive timeout of common servers.
                 .pool_idle_timeout(Duration::from_secs(1))
                 .dns_resolver(self.allowed(url))
                 .user_agent(concat!("curfew/", env!("CARGO_PKG_VERSION")));
@@ -168,7 +168,8 @@ async fn send(request: RequestBuilder, wait: Duration) -> Result<Response, CallE
     }
 }
 
-/// The innermost cause. The outer ones have the URL, which may have a secret of the receiver.
+/// Converts an error using only its root cause. The outer errors contain the URL, which may include
+/// a secret.
 fn failure(error: &reqwest::Error, wait: Duration) -> CallError {
     if error.is_timeout() {
         return CallError::TimedOut(wait.as_secs());

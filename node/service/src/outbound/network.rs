@@ -6,20 +6,17 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// The bits before an IPv4 address that is written as an IPv6 address.
+/// The prefix length of an IPv4-mapped IPv6 address.
 const MAPPED_BITS: u32 = 96;
 
-/// An IP network, such as `10.0.0.0/8`. An address without a length is a network of that one
-/// address.
+/// An IP network, such as `10.0.0.0/8`. A bare address denotes a single host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IpNetwork {
     address: IpAddr,
-    /// How many bits of the address count.
     length: u32,
 }
 
 impl IpNetwork {
-    /// Whether an address belongs to the network.
     #[must_use]
     pub fn contains(&self, address: IpAddr) -> bool {
         let rest = bits(self.address).saturating_sub(self.length);

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-/// A client whose lookups return these addresses in order, and then keep returning the last one.
+/// Creates a client whose DNS lookups return `addresses` in order, repeating the last one.
 fn client(listed: &[&str], addresses: &[&str]) -> Outbound {
     let rules = OutboundRules {
         allow_networks: listed.iter().map(|it| it.parse().unwrap()).collect(),
@@ -34,7 +34,8 @@ fn client(listed: &[&str], addresses: &[&str]) -> Outbound {
     }
 }
 
-/// Sends these bytes to each client, and keeps the connection. Returns its port and counts clients.
+/// Starts a server that sends `response` and keeps each connection open. Returns its port and a
+/// connection counter.
 async fn server(response: String) -> (u16, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (port, count) = (

@@ -8,25 +8,27 @@ use curfew_model::domain::{PROVIDER_LEEWAY_MS, Provider, Subject, Timestamp};
 use serde_json::{Map, Value};
 
 const LOGOUT_EVENT: &str = "http://schemas.openid.net/event/backchannel-logout";
-/// How long a logout token without `exp` is valid, milliseconds.
+/// How long a logout token without `exp` is valid.
 const LOGOUT_LIFE_MS: u64 = 600_000;
-/// In seconds, this is the year 5138. Okta writes some times in milliseconds.
+/// Timestamps at or above this are treated as milliseconds, which Okta sometimes sends. In seconds,
+/// it would be the year 5138.
 const MILLISECONDS_FROM: f64 = 1e11;
 
 pub(super) type Claims = Map<String, Value>;
 
-/// A logout, in the provider's terms. It has a `sub` or a `sid`.
+/// A logout as reported by the provider. At least one of `sub` and `sid` is set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ReportedLogout {
     pub(super) sub: Option<String>,
     pub(super) sid: Option<String>,
     pub(super) at: Timestamp,
-    /// What has happened, as in "logout at the provider".
+    /// The event name used in the revocation reason, such as "logout".
     pub(super) cause: &'static str,
 }
 
 impl ReportedLogout {
-    /// `sub` and `sid` for a log. OpenID Connect allows a `sub` 255 characters; longer ids are cut.
+    /// Formats `sub` and `sid` for logging, truncated to OpenID Connect's 255-character limit for
+    /// `sub`.
     pub(super) fn ids(&self) -> String {
         let ids = [("sub", &self.sub), ("sid", &self.sid)].into_iter();
         let ids = ids.filter_map(|(name, id)| {
@@ -38,7 +40,7 @@ impl ReportedLogout {
     }
 }
 
-/// Reads a token of OpenID Connect Back-Channel Logout.
+/// Parses an OpenID Connect Back-Channel Logout token.
 pub(super) fn logout(
     provider: &Provider,
     jwt: &ForeignJwt,
@@ -78,7 +80,7 @@ pub(super) fn logout(
     })
 }
 
-/// What a logout token would end at this provider, if it were valid.
+/// Returns the subjects that a logout token would revoke if it were valid.
 pub(super) fn subjects_for(provider: &Provider, claims: &Claims) -> Vec<Subject> {
     let is_meant = claims.get("iss").is_some_and(|it| *it == provider.issuer)
         && is_for(claims, &provider.client_id)
@@ -92,7 +94,7 @@ pub(super) fn subjects_for(provider: &Provider, claims: &Claims) -> Vec<Subject>
     }
 }
 
-/// Checks `iss`, `aud` and the times. Returns `iat`.
+/// Validates `iss`, `aud`, and the timestamps, and returns `iat`.
 pub(super) fn issued(
     claims: &Claims,
     (issuer, audience): (&str, &str),
@@ -126,7 +128,8 @@ pub(super) fn is_for(claims: &Claims, audience: &str) -> bool {
     }
 }
 
-/// A time that is not ahead. A logout from the future would refuse the user's logins until then.
+/// Parses a timestamp that must not be in the future, because a future-dated logout would block the
+/// user's logins until then.
 pub(super) fn past(
     claims: &Claims,
     name: &str,
@@ -159,7 +162,7 @@ pub(super) fn time(claims: &Claims, name: &str) -> Result<Option<Timestamp>, Pro
     Ok(Some(Timestamp(0).plus_ms(ms as u64)))
 }
 
-/// An id. Some providers write that of a user as a number.
+/// Parses an ID. Some providers send user IDs as numbers.
 pub(super) fn id(value: Option<&Value>) -> Option<String> {
     match value? {
         Value::String(text) if !text.is_empty() => Some(text.clone()),
@@ -172,7 +175,7 @@ pub(super) fn invalid(why: &str) -> Problem {
     refused("invalid_request", why)
 }
 
-/// `err` is the error code of RFC 8935.
+/// Builds a rejection with an RFC 8935 error `code`.
 pub(super) fn refused(err: &'static str, why: &str) -> Problem {
     Problem::provider_token(err, format!("the token was rejected: {why}"))
 }

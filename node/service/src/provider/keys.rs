@@ -11,15 +11,15 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::service::provider::keys";
 
-/// The least time between two fetches that tokens cause, milliseconds. Anybody can invent a `kid`.
+/// Minimum time between token-triggered fetches, because anyone can send an unknown `kid`.
 const ASKED_INTERVAL_MS: u64 = 10_000;
 const REFRESH_INTERVAL_MS: u64 = 3_600_000;
-/// After a failure. The keys from before stay in use.
+/// Delay before retrying a failed fetch. The cached keys stay in use meanwhile.
 const RETRY_INTERVAL_MS: u64 = 60_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Checks a signature. Fetches the keys if none fits, unless a token has just caused that.
+    /// Checks a signature. If no cached key matches, refetches the keys, subject to the rate limit.
     pub(super) async fn check_signature(
         &self,
         source: &KeySource,
@@ -45,14 +45,13 @@ impl Service {
         check.evaluate(&set)
     }
 
-    /// How long until a token may cause the next fetch.
+    /// Returns the time until a token may trigger another fetch.
     pub(super) fn next_fetch_in(&self, source: &KeySource) -> Duration {
         let asked_at = lock(&self.provider_keys.key_set(source).known).asked_at;
         let passed_ms = asked_at.map_or(u64::MAX, |at| self.clock.boot().ms_since(at));
         Duration::from_millis(ASKED_INTERVAL_MS.saturating_sub(passed_ms))
     }
 
-    /// Why the last fetch has failed.
     fn keys_error(&self, source: &KeySource) -> Option<String> {
         let error = lock(&self.provider_keys.key_set(source).known)
             .error
@@ -64,14 +63,15 @@ impl Service {
         format!("node {} cannot fetch the keys: ", self.cluster.node_id())
     }
 
-    /// Shows in the list of providers that the last fetch has failed, if it has.
+    /// Records the last fetch error, if any, in the provider's status.
     pub(super) async fn note_failed_fetch(&self, source: &KeySource, added: &AddedProvider) {
         if let Some(error) = self.keys_error(source) {
             self.note_provider(added, Some(error)).await;
         }
     }
 
-    /// The providers whose last error is a failed fetch of this node, although it has their keys.
+    /// Returns the providers whose status still shows a fetch error that this node has since
+    /// recovered from.
     fn recovered_providers(&self) -> Vec<Arc<AddedProvider>> {
         let state = self.cluster.view().read();
         let failing = state.providers().filter(|it| it.attempts.is_failing);
@@ -107,7 +107,7 @@ impl Service {
         }
     }
 
-    /// The key sets that it is time to fetch, each with a provider. Forgets those that no provider needs.
+    /// Returns the key sets that are due for a refresh, and evicts those that no provider uses.
     fn due_key_sets(&self) -> Vec<(KeySource, Arc<KeySet>, Arc<AddedProvider>)> {
         let providers: Vec<_> = self.cluster.view().read().providers().cloned().collect();
         let (now, mut needed, mut due) = (self.clock.boot(), BTreeSet::new(), Vec::new());
@@ -139,7 +139,7 @@ fn key_sources(added: &AddedProvider) -> impl Iterator<Item = KeySource> {
     kinds.filter_map(|kind| KeySource::new(&added.provider, kind))
 }
 
-/// Fetches keys before a logout needs them. Runs until the node has stopped.
+/// Prefetches keys so that logouts don't wait for them. Runs until the node stops.
 pub async fn keep_keys_fresh(service: Weak<Service>) {
     while let Some(service) = service.upgrade() {
         for (source, set, added) in service.due_key_sets() {

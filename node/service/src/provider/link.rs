@@ -1,4 +1,4 @@
-//! Creates the link for an ID token. The application has already verified the signature, so a login
+//! Links a session to its ID token. The application has already verified the signature, so a login
 //! does not wait for the provider's keys. The link contains only hashes, never the token.
 
 use super::claims::{id, is_for, time};
@@ -12,8 +12,8 @@ use curfew_telemetry::names;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Where express-openid-connect, mozilla-django-oidc, django-allauth, Spring Security and the guides of
-/// Authlib and openid-client keep the ID token.
+/// The ID token paths used by express-openid-connect, mozilla-django-oidc, django-allauth, Spring
+/// Security, and the Authlib and openid-client guides.
 const USUAL_FIELDS: [&str; 7] = [
     "id_token",
     "oidc_id_token",
@@ -24,18 +24,17 @@ const USUAL_FIELDS: [&str; 7] = [
     "sessionAttr:SPRING_SECURITY_CONTEXT.authentication.principal.idToken.tokenValue",
 ];
 
-/// A login at a provider.
 pub(crate) struct ProviderLogin {
     pub(crate) link: Link,
-    /// `sub`, if that is the user id in the application.
+    /// The `sub` claim, if the application uses it as the user ID.
     pub(crate) user_id: Option<String>,
 }
 
 impl ServiceCall<'_> {
-    /// The link for the ID token of a login over HTTP.
+    /// Builds the provider link for an ID token sent over HTTP.
     ///
     /// # Errors
-    /// When no provider of the caller's application has issued it in the last hour.
+    /// Fails unless one of the application's providers issued the token within the last hour.
     pub(crate) async fn link_for(self, id_token: &str) -> Result<Link, Problem> {
         let refuse = |why: &str| Problem::field(format!("id_token {why}"));
         let jwt = ForeignJwt::decode(id_token).map_err(|error| refuse(&error.to_string()))?;
@@ -70,7 +69,7 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The login whose ID token a stored value has.
+/// Extracts the provider login from the ID token in a stored value.
 pub(crate) fn stored_login(
     providers: &[Arc<Provider>],
     (key, value): (&[u8], &[u8]),
@@ -89,7 +88,7 @@ pub(crate) fn stored_login(
             .increment(1);
         return None;
     };
-    // A token from the future must not hide its session from a logout.
+    // Clamp a future `iat`, which would otherwise let the session survive a logout.
     if login.link.issued_at.ms_since(now) > PROVIDER_LEEWAY_MS {
         login.link.issued_at = Timestamp(now.unix_seconds() * 1000);
     }
@@ -104,17 +103,17 @@ const SILENT_ISSUERS: [&str; 4] = [
     "https://sts.windows.net/",
 ];
 
-/// An ID token in a stored login that has no link.
+/// An ID token in a stored session that is not linked to a provider.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct UnlinkedToken {
     pub issuer: String,
     pub client_id: String,
-    /// The path of the token in the stored value; `None` for a path in `USUAL_FIELDS`.
+    /// The token's path in the stored value, or `None` if it is a default path.
     pub path: Option<String>,
 }
 
-/// A visitor can put a token into a session, and an operator will see these strings in a suggested
-/// command, so they must not contain special characters.
+/// Finds an ID token in a stored value. Its claims are untrusted and end up in a command suggested
+/// to operators, so tokens with special characters in them are ignored.
 pub(crate) fn unlinked_token(key: &[u8], value: &[u8]) -> Option<UnlinkedToken> {
     let read = |text: String, path| {
         let jwt = ForeignJwt::decode(&text).ok()?;
@@ -154,7 +153,7 @@ pub(crate) fn unlinked_token(key: &[u8], value: &[u8]) -> Option<UnlinkedToken> 
     })
 }
 
-/// Of several audiences, `azp` names the client that has logged in.
+/// Finds the provider that issued `jwt`. If several audiences match, prefers the one in `azp`.
 fn issuer_of<'a>(providers: &'a [Arc<Provider>], jwt: &ForeignJwt) -> Option<&'a Arc<Provider>> {
     let claims = jwt.claims();
     let has = |name: &str, value: &str| claims.get(name).is_some_and(|it| it == value);
@@ -173,7 +172,7 @@ fn login(provider: &Provider, jwt: &ForeignJwt) -> Option<ProviderLogin> {
     })
 }
 
-/// The user id in the application that a `sub` stands for.
+/// Returns `sub` if the application uses it as the user ID and it is valid.
 pub(super) fn user_id(provider: &Provider, sub: Option<String>) -> Option<String> {
     sub.filter(|sub| provider.sub_is_user && check_user_id(sub).is_ok())
 }

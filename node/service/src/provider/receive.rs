@@ -31,42 +31,40 @@ use tokio::sync::oneshot;
 const LOG_TARGET: &str = "curfew_api::service::provider::receive";
 
 const TOKEN_MAX_BYTES: usize = 16 * 1024;
-/// For how long a node keeps a token while it cannot fetch the keys.
+/// How long a token is retained while the provider's keys cannot be fetched.
 const KEYS_WAIT_MAX: Duration = Duration::from_secs(600);
-/// For how long a node tries to commit a logout.
 const TRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The least time between two notes of a node about one provider, and between two log lines.
+/// Minimum time between status updates, and between log messages, for one provider.
 const NOTE_INTERVAL_MS: u64 = 10_000;
-/// A note that says the same as the last one is written this often.
+/// Minimum time before an unchanged status is written again.
 const SAME_NOTE_INTERVAL_MS: u64 = 600_000;
 
-/// A token as it has arrived.
+/// An unverified token received from a provider.
 pub struct PushedToken {
     pub provider: String,
     pub kind: TokenKind,
     pub text: String,
-    /// The call, for the audit log.
     pub call: AuditRecord,
 }
 
-/// Sends the response, once.
+/// Sends the response at most once.
 struct ProviderReply(Option<oneshot::Sender<Result<(), Problem>>>);
 
 impl ProviderReply {
     fn send(&mut self, result: Result<(), Problem>) {
         if let Some(sender) = self.0.take() {
-            // The provider may have gone.
+            // The provider may have disconnected.
             let _ = sender.send(result);
         }
     }
 }
 
 impl Service {
-    /// Ends the sessions that a token names. Returns after the commit.
+    /// Revokes the sessions that a token identifies, and waits for the commit.
     ///
     /// # Errors
-    /// When the token is refused, or the logout is not committed in time.
+    /// Fails if the token is rejected or the logout is not committed in time.
     pub async fn receive(self: &Arc<Self>, token: PushedToken) -> Result<(), Problem> {
         let (service, (sender, receiver)) = (self.clone(), oneshot::channel());
         tokio::task::spawn_local(async move {
@@ -80,7 +78,8 @@ impl Service {
                     service.report(&added, &result);
                     let error = result.as_ref().err().map(|it| it.detail().to_owned());
                     reply.send(result.map(drop));
-                    // An operator who sets a provider up sees why its first token has failed, signed or not.
+                    // Record why the first token failed, even if it is unsigned, to help operators
+                    // with setup.
                     if error.is_some() && added.attempts == Attempts::default() {
                         service.note_provider(&added, error).await;
                     }
@@ -102,7 +101,7 @@ impl Service {
         find().ok_or_else(|| problems::refused(Refusal::UnknownProvider(())))
     }
 
-    /// Returns the label `result` of the metric.
+    /// Verifies a token and applies its logouts. Returns the metric's `result` label.
     async fn act_on(
         &self,
         added: &AddedProvider,
@@ -129,7 +128,8 @@ impl Service {
             None => claims::logout(provider, &jwt, now).map(|it| vec![it]),
         };
         let stream = signals::stream_status(&jwt).filter(|_| token.kind == TokenKind::Signal);
-        // Each user has a signed ID token. It must not make the provider look broken.
+        // Any user could submit their signed ID token here, which must not mark the provider as
+        // failing.
         let (has_events, jwt) = (jwt.claims().contains_key("events"), jwt.without_claims());
         let mut check = SignatureCheck::new(&jwt, self.clock.boot());
         let waiting_place = || self.provider_keys.waiting_place(&source, token.text.len());
@@ -190,8 +190,9 @@ impl Service {
         Ok(result)
     }
 
-    /// The URL, the keys or the algorithm may be wrong, so the signature proves nothing here. But a
-    /// stranger seldom knows the ids of a login. Only this node's memory has the result.
+    /// Records a failed logout in memory if it matches a linked session. The signature is not
+    /// checked, because the URL, keys, or algorithm may be misconfigured, and an attacker is
+    /// unlikely to know a real login's IDs.
     fn remember_if_of_a_login(&self, token: &PushedToken, problem: &Problem) {
         let is_readable = token.kind == TokenKind::Logout && token.text.len() <= TOKEN_MAX_BYTES;
         let Some(Ok(jwt)) = is_readable.then(|| ForeignJwt::decode(&token.text)) else {
@@ -218,7 +219,8 @@ impl Service {
         self.cluster.view().read().has_level(WATCHED_LOGOUTS_LEVEL)
     }
 
-    /// Records a change of the status. While a member cannot read that, it returns an error to show instead.
+    /// Records a change in the stream's status. If the cluster's format level is too old for that,
+    /// returns an error message to record instead.
     async fn note_stream(
         &self,
         added: &AddedProvider,
@@ -281,7 +283,8 @@ impl Service {
         }
     }
 
-    /// The commands are idempotent, so each try has its own id.
+    /// Retries `command` until it commits or times out. The commands are idempotent, so each
+    /// attempt can use a new ID.
     async fn commit(&self, command: Command) -> Result<(), Problem> {
         let deadline = Deadline::after(TRY_FOR);
         loop {
@@ -291,7 +294,7 @@ impl Service {
                     metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(ended);
                     return Ok(());
                 }
-                // An earlier try may still reach the log.
+                // An earlier attempt may still reach the log.
                 Err(error) if deadline.has_passed() => {
                     let detail =
                         format!("the logout may not have been stored: {error}. Send it again");
@@ -339,13 +342,13 @@ impl Service {
         }
     }
 
-    /// What the list shows of a provider now; `None` if it was removed.
+    /// Returns the provider's latest attempt history, or `None` if it was removed.
     fn present_attempts(&self, added: &AddedProvider) -> Option<Attempts> {
         let state = self.cluster.view().read();
         Some(state.provider(&added.provider.name)?.attempts.clone())
     }
 
-    /// Shows a success or a failure in the list of providers, on all nodes.
+    /// Records a success or failure in the provider's replicated status.
     pub(super) async fn note_provider(&self, added: &AddedProvider, error: Option<String>) {
         let Some(attempts) = self.present_attempts(added) else {
             return;
@@ -383,7 +386,8 @@ impl Service {
 
 fn logout(added: &AddedProvider, reported: &ReportedLogout, now: Timestamp) -> ProviderLogout {
     let provider = &added.provider;
-    // The cluster may have forgotten a token of this age, so a replay must reach no later session.
+    // The cluster may no longer detect replays of a token this old, so it must not affect newer
+    // sessions.
     let is_old = now.ms_since(reported.at) > ID_TOKEN_AGE_MAX_MS;
     let leeway_ms = if is_old { 0 } else { PROVIDER_LEEWAY_MS };
     ProviderLogout {

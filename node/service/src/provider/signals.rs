@@ -1,4 +1,4 @@
-//! Reads the logouts in a Security Event Token (Shared Signals, CAEP and RISC). Pure functions.
+//! Extracts logouts from Security Event Tokens (Shared Signals, CAEP, and RISC).
 
 use super::claims::{self, ReportedLogout, id, invalid};
 use crate::error::Problem;
@@ -8,7 +8,8 @@ use serde_json::Value;
 
 const EVENT_PREFIX: &str = "https://schemas.openid.net/secevent/";
 const SESSION_REVOKED: &str = "caep/event-type/session-revoked";
-/// The events that end sessions. `credential-change` does not: it also comes for a new factor.
+/// The events that revoke sessions. `credential-change` is excluded because it also fires when a
+/// factor is added.
 const EVENTS: [(&str, &str); 5] = [
     (SESSION_REVOKED, "session revoked"),
     ("risc/event-type/sessions-revoked", "sessions revoked"),
@@ -20,7 +21,7 @@ const EVENTS: [(&str, &str); 5] = [
     ),
 ];
 
-/// The logouts that a token reports; none if it has only other events.
+/// Returns the logouts in a token, ignoring other events.
 pub(super) fn logouts(
     provider: &Provider,
     stream: &SignalStream,
@@ -62,11 +63,12 @@ pub(super) fn logouts(
     Ok(logouts)
 }
 
-/// What a valid token says about its stream. Each other event shows that the stream runs.
+/// Returns the stream status that a valid token implies. Any event other than `stream-updated`
+/// shows that the stream is running.
 pub(super) fn stream_status(jwt: &ForeignJwt) -> Option<StreamStatus> {
     let claims = jwt.claims();
     let updated = &claims.get("events")?[format!("{EVENT_PREFIX}ssf/event-type/stream-updated")];
-    // Keycloak has the status inside an object of that name.
+    // Keycloak nests the status in a `status` object.
     let status = updated.pointer("/status/status").or(updated.get("status"));
     Some(StreamStatus {
         issued_at: claims::time(claims, "iat").ok()??,
@@ -74,18 +76,18 @@ pub(super) fn stream_status(jwt: &ForeignJwt) -> Option<StreamStatus> {
     })
 }
 
-/// The `sub` and the `sid` of what a subject names.
+/// Returns the (`sub`, `sid`) pairs that a subject identifies.
 fn subs_and_sids(
     subject: &Value,
     issuers: &[&str],
     is_of_session: bool,
 ) -> Vec<(Option<String>, Option<String>)> {
     let member = |name: &str| simple_id(&subject[name], issuers);
-    // Keycloak names all sessions of a user as `ALL`.
+    // Keycloak uses `ALL` to mean all of a user's sessions.
     let sid = member("session").filter(|sid| is_of_session && sid != "ALL");
     match (member("user"), sid, simple_id(subject, issuers)) {
         (None, None, None) => Vec::new(),
-        // The format `opaque` does not say whether its id is that of a user or of a session.
+        // An `opaque` ID could refer to either a user or a session.
         (None, None, Some(id)) if is_of_session && subject.get("id").is_some() => {
             vec![(Some(id.clone()), None), (None, Some(id))]
         }
@@ -94,7 +96,8 @@ fn subs_and_sids(
     }
 }
 
-/// The id in the formats `iss_sub` and `opaque`, or in one of the `aliases`. Okta leaves out `format`.
+/// Extracts the ID from an `iss_sub`, `opaque`, or `aliases` subject. Ignores `format`, which Okta
+/// omits.
 fn simple_id(subject: &Value, issuers: &[&str]) -> Option<String> {
     let aliases = subject["identifiers"].as_array().into_iter().flatten();
     std::iter::once(subject)

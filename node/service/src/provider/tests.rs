@@ -32,7 +32,7 @@ fn provider() -> Provider {
     }
 }
 
-/// A token of the provider, with these claims over the usual ones.
+/// Builds an unsigned token from the default claims and `overrides`.
 fn token(typ: &str, changes: &Value) -> String {
     let mut claims =
         json!({"iss": ISSUER, "aud": "shop", "iat": NOW, "sub": "ada", "events": {EVENT: {}}});
@@ -54,7 +54,7 @@ fn logout(typ: &str, changes: &Value) -> Result<(), String> {
     read.map(drop).map_err(|it| it.detail().to_owned())
 }
 
-/// `sub/sid/milliseconds before now` of each logout, or the error.
+/// Formats each logout as `sub/sid/age_ms`, or returns the error message.
 fn signal(changes: &Value) -> String {
     let (provider, now) = (provider(), Timestamp(NOW * 1000));
     let jwt = ForeignJwt::decode(&token("application/secevent+jwt", changes)).unwrap();

@@ -11,14 +11,13 @@ use tokio::sync::RwLockReadGuard;
 
 const LOG_TARGET: &str = "curfew_api::service::provider::unfinished";
 
-/// Anybody can send a token whose signature the node cannot check, so the log names only this many
-/// of one provider in a minute.
+/// Maximum unverified logouts to log per provider per minute, because anyone can send them.
 const UNVERIFIED_MAX: u32 = 100;
 const STOP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Service {
-    /// Waits until the stopped workers have dropped their tasks, and so have logged the logouts.
-    /// actix-server reports the stop of a worker before that.
+    /// Waits for stopped workers to drop their tasks, which logs any unfinished logouts.
+    /// actix-server reports a worker as stopped before this happens.
     pub async fn wait_for_unfinished_logouts(&self) {
         let dropped = wait::timeout(STOP_WAIT_MAX, self.provider_limits.unfinished.write());
         if dropped.await.is_err() {
@@ -27,12 +26,12 @@ impl Service {
     }
 }
 
-/// Logouts that the log names if their task ends before they are done, also when the node stops.
+/// Logs unfinished logouts when dropped, including at shutdown.
 pub(super) struct UnfinishedLogouts<'a> {
     service: &'a Service,
     provider: &'a str,
     logouts: &'a [ReportedLogout],
-    /// Whether a key of the provider has signed them.
+    /// Whether the provider's signature has been verified.
     pub(super) is_verified: bool,
     _delays_stop: Option<RwLockReadGuard<'a, ()>>,
 }
@@ -56,7 +55,7 @@ impl<'a> UnfinishedLogouts<'a> {
         self.logouts = &[];
     }
 
-    /// Counts an unverified logout, and returns how many came before it in this minute.
+    /// Increments this minute's count of unverified logouts and returns the previous count.
     fn count_unverified(&self) -> u32 {
         let minute = self.service.clock.boot().0 / 60_000_000;
         let mut counted = lock(&self.service.provider_limits.given_up);

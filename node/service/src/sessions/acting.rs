@@ -11,13 +11,12 @@ use crate::find;
 use curfew_model::domain::{Actor, Session};
 use std::sync::Arc;
 
-/// The staff member's own session, and why the staff member acts as the user.
+/// The staff member's own session and the reason for the impersonation.
 pub struct NewActor {
     pub session: ActorSession,
     pub reason: String,
 }
 
-/// How a caller names that session.
 pub enum ActorSession {
     Id(String),
     /// A session token or a JWT.
@@ -25,7 +24,7 @@ pub enum ActorSession {
 }
 
 impl ServiceCall<'_> {
-    /// Notes for the audit log who acts as whom, and why. `actor` is `None` until it is known.
+    /// Records an impersonation in the audit log. `actor` is `None` until it has been identified.
     pub fn audit_acting(self, user_id: &str, reason: &str, actor: Option<&Actor>) {
         let by = actor.map(|actor| {
             let (user_id, session_id) = (open(&actor.user_id), actor.session_id);
@@ -36,8 +35,8 @@ impl ServiceCall<'_> {
         self.audit.selects(Some(target), Some(reason));
     }
 
-    /// Finds the staff member by the current state of the cluster. Refuses if the session has ended, or
-    /// its user may not act as this one.
+    /// Looks up the staff member with a strict read. Fails if their session has ended or they may
+    /// not impersonate `user_id`.
     pub(crate) async fn find_actor(self, new: NewActor, user_id: &str) -> Result<Actor, Problem> {
         let own = self
             .session_of_actor(&new.session)

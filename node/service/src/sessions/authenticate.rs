@@ -28,7 +28,6 @@ pub struct CheckedAuthenticate {
     pub with_data: bool,
 }
 
-/// The result of a successful authentication.
 pub struct Authenticated {
     pub session: Arc<Session>,
     /// `None` for an anonymous session.
@@ -39,8 +38,7 @@ pub struct Authenticated {
     pub extended: Option<Extended>,
 }
 
-/// The log index at which a session was extended, and whether the extension came from an earlier
-/// call with the same idempotency key.
+/// The log index at which a session was extended, and whether the call was an idempotent retry.
 pub struct Extended {
     pub index: LogIndex,
     pub is_repeated: bool,
@@ -204,8 +202,7 @@ async fn serve(
     Ok((session, Some(minted)))
 }
 
-/// The JWT that the caller presented, if any. The caller gets it back unchanged if enough of its
-/// lifetime remains.
+/// Returns the caller's JWT, if any. It is reused if enough of its lifetime remains.
 fn held_jwt<'a>(
     credential: &'a SessionCredential,
     presented: &'a VerifiedCredential,
@@ -216,8 +213,8 @@ fn held_jwt<'a>(
     }
 }
 
-/// The error for a rejected extension or refresh. Because the request presents a credential, an
-/// unknown or ended session returns 401.
+/// Converts a rejected extension or refresh to an error. Because the request presents a credential,
+/// an unknown or ended session results in 401.
 pub(super) fn refused_credential(refusal: Refusal, now: Timestamp) -> Problem {
     match refusal {
         Refusal::SessionNotFound(()) => Problem::new(

@@ -16,23 +16,22 @@ use curfew_platform::random;
 use curfew_state::FACTORS_MAX;
 use serde_json::{Map, Value};
 
-/// The changes to a session.
 #[derive(Debug)]
 pub struct CheckedChange {
     pub expected: Expected,
     pub attributes: Merge,
     pub claims: Merge,
     pub add_factor: Option<Factor>,
-    /// Whether verifiers must refuse the JWTs from before the change.
+    /// Whether verifiers must reject JWTs issued before the update.
     pub at_once: bool,
 }
 
 impl ServiceCall<'_> {
-    /// Makes a change. It is computed from the session's current record when its turn comes. The result
-    /// shows the new token, if the session gets one.
+    /// Queues an update, which is applied to the session's latest record. The result includes the
+    /// new token, if one is issued.
     ///
     /// # Errors
-    /// When the change is not allowed, the write was not done, or its outcome is unknown.
+    /// If the update is not allowed, the write was not applied, or its outcome is unknown.
     pub async fn change(
         self,
         id: SessionId,
@@ -53,7 +52,7 @@ impl ServiceCall<'_> {
         let compute = move |present: &Session| -> Result<Patch, Problem> {
             let patch = change.computed_from(present, token)?;
             let draft = change.draft(present, &patch);
-            // A smaller limit applies to new data only.
+            // If the limit has been lowered, reject only updates that grow the data.
             if draft.data_bytes() > present.data_bytes() {
                 must_hold_data(&draft, &rules.policy)?;
             }
@@ -82,20 +81,18 @@ impl ServiceCall<'_> {
     }
 }
 
-/// A change of the attributes, or of the claims.
+/// An update to a session's attributes or claims.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub enum Merge {
-    /// The members stay as they are.
     #[default]
     Keep,
-    /// All members are removed.
     Clear,
-    /// A merge patch is applied.
+    /// A JSON merge patch.
     Patch(Map<String, Value>),
 }
 
 impl Merge {
-    /// The object afterwards, `None` if it stays as it is.
+    /// Returns the updated object, or `None` if it is unchanged.
     fn applied_to(&self, present: &str) -> Option<Map<String, Value>> {
         match self {
             Self::Keep => None,
@@ -110,9 +107,9 @@ impl Merge {
 }
 
 impl CheckedChange {
-    /// Whether the change gives the session a new token. A new factor is a reauthentication, and a
-    /// holder of the old token must not benefit from it. But a web framework would lose its session
-    /// if Curfew replaced the key.
+    /// Whether the update issues a new token. Adding a factor is a reauthentication, which must not
+    /// benefit holders of the old token. Stored sessions are exempt, because the web framework
+    /// would lose the session if its key changed.
     pub fn rotates_token(&self, policy: &Policy, present: &Session) -> bool {
         self.add_factor.is_some() && policy.rotate_on_reauthentication && present.own_key.is_none()
     }
@@ -169,7 +166,7 @@ impl CheckedChange {
         })
     }
 
-    /// The session after the change, to check whether its data and its JWTs fit.
+    /// Returns the session as it would be after the update, for size checks.
     fn draft(&self, present: &Session, patch: &Patch) -> Session {
         let mut draft = present.clone();
         if let Some(factors) = self
@@ -188,10 +185,6 @@ impl CheckedChange {
     }
 }
 
-/// Checks that a session has not ended, so that it may be changed.
-///
-/// # Errors
-/// [`Kind::SessionEnded`].
 pub(crate) fn must_be_changeable(status: &SessionStatus, id: SessionId) -> Result<(), Problem> {
     match status {
         SessionStatus::Active => Ok(()),

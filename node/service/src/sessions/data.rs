@@ -45,7 +45,7 @@ impl ServiceCall<'_> {
         let now = self.now();
         let found = self.own_by_id(&self.state(), id, now)?;
         must_be_changeable(&found.status, id)?;
-        // A revocation of the user in the value would miss this session.
+        // Revoking the user identified by the new data would miss this session.
         if found.session.own_key.is_some() && self.service.has_other_user(&found.session, data)? {
             let detail = "the data identifies a different user from the session's; no changes \
                           were made. Store the new login under its key through the \
@@ -72,7 +72,7 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error for data that is not at the expected version. A session without data is at version 0.
+/// Builds a version mismatch error. Version 0 means that the session has no data.
 fn mismatch(expected: &Expected, version: u64) -> Problem {
     if version == 0 {
         let detail = "the session has no data; send If-None-Match: * to create it";

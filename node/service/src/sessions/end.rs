@@ -60,9 +60,8 @@ impl ServiceCall<'_> {
         }
     }
 
-    /// Revokes sessions. If `confirms` is set, the result holds a reserved slot for the
-    /// confirmation. A revocation that matches no session is confirmed too, because the session may
-    /// have been revoked just before.
+    /// Revokes sessions. If `confirm` is set, the result holds a confirmation permit, even if no
+    /// session matched, because the session may have just been revoked.
     ///
     /// # Errors
     /// If nothing was revoked, or the outcome is unknown.
@@ -87,10 +86,10 @@ impl ServiceCall<'_> {
         Ok(written.confirmed_in(place))
     }
 
-    /// Counts the sessions that [`Self::end`] would revoke, without revoking them.
+    /// Counts the sessions that [`Self::revoke_sessions`] would revoke.
     ///
     /// # Errors
-    /// Same as [`Self::end`].
+    /// Same as [`Self::revoke_sessions`].
     pub async fn count_revocable(
         self,
         target: &RevokeTarget,
@@ -114,7 +113,7 @@ impl ServiceCall<'_> {
     /// credential is unknown or no longer valid.
     ///
     /// # Errors
-    /// [`Kind::ForeignToken`], or the same as [`Self::end`].
+    /// [`Kind::ForeignToken`], or the same as [`Self::revoke_sessions`].
     pub async fn end_credential(self, text: &str) -> Result<Option<AppliedWrite>, Problem> {
         self.caller.need(ApiScope::SessionsRevoke)?;
         let Some(found) = self.session_of_credential(text).await? else {
@@ -191,10 +190,9 @@ impl ServiceCall<'_> {
         Ok(RevokePlan::Entry(selector))
     }
 
-    /// Whether a user's sessions must be listed individually instead of covered by a cutoff. A
-    /// revocation with the scope `user` rejects JWTs with this user ID in every application, and
-    /// with more than [`LISTED_MAX`] sessions, the feed could not hide the user from other
-    /// applications.
+    /// Whether a user's sessions must be listed individually instead of covered by a cutoff. A user
+    /// cutoff applies to JWTs in every application, and above [`LISTED_SESSIONS_MAX`] sessions, the
+    /// feed cannot hide the user from other applications.
     fn must_list(self, user: &UserSelector) -> bool {
         let (now, state) = (self.now(), self.state());
         self.caller.own_sessions_only().is_some()

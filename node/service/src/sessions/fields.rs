@@ -5,13 +5,12 @@ use crate::json;
 use curfew_crypto::tokens;
 use serde_json::{Map, Value};
 
-/// The longest canonical text of a session's attributes, bytes.
+/// Maximum size of a session's attributes as canonical JSON.
 pub(crate) const ATTRIBUTES_MAX_BYTES: usize = 4096;
-/// The longest canonical text of a session's claims, bytes.
+/// Maximum size of a session's claims as canonical JSON.
 pub(crate) const CLAIMS_MAX_BYTES: usize = 4096;
-/// The deepest nesting of attributes and claims.
+/// Maximum nesting depth of attributes and claims.
 pub const OBJECT_DEPTH_MAX: usize = 16;
-/// The error for a value above the policy's cap.
 pub fn above_cap(member: &str, cap_ms: u64) -> Problem {
     Problem::new(
         Kind::AbovePolicyCap,
@@ -22,18 +21,18 @@ pub fn above_cap(member: &str, cap_ms: u64) -> Problem {
     )
 }
 
-/// Checks attributes and returns their canonical JSON text.
+/// Validates attributes and returns them as canonical JSON.
 ///
 /// # Errors
-/// When they are too large or too deep.
+/// If they are too large or too deeply nested.
 pub fn attributes(members: &Map<String, Value>) -> Result<String, Problem> {
     object("attributes", members, ATTRIBUTES_MAX_BYTES)
 }
 
-/// Checks claims and returns their canonical JSON text.
+/// Validates claims and returns them as canonical JSON.
 ///
 /// # Errors
-/// When they are too large or too deep, or shadow a registered claim.
+/// If they are too large, are too deeply nested, or use a reserved name.
 pub fn claims(members: &Map<String, Value>) -> Result<String, Problem> {
     if let Some(reserved) = members
         .keys()
@@ -44,10 +43,9 @@ pub fn claims(members: &Map<String, Value>) -> Result<String, Problem> {
     object("claims", members, CLAIMS_MAX_BYTES)
 }
 
-/// Claims that Curfew neither sets nor supports.
+/// Standard claims that Curfew neither sets nor supports.
 const OF_STANDARDS: [&str; 7] = ["azp", "cnf", "events", "may_act", "nbf", "status", "sub_id"];
 
-/// Why a session cannot have a claim of this name.
 fn reserved_claim(name: &str) -> Problem {
     let why = match name {
         "act" => {
@@ -77,8 +75,8 @@ fn object(name: &str, members: &Map<String, Value>, max_bytes: usize) -> Result<
     Ok(text)
 }
 
-/// Applies a merge patch to an object (RFC 7396): `null` removes a member, an object is merged, any
-/// other value replaces the old one.
+/// Applies a merge patch (RFC 7396): `null` removes a field, objects are merged, and other values
+/// replace the old ones.
 pub fn merge(target: &mut Map<String, Value>, patch: Map<String, Value>) {
     for (name, change) in patch {
         match change {

@@ -15,7 +15,6 @@ use curfew_platform::random;
 use curfew_telemetry::names;
 use std::sync::Arc;
 
-/// The result of a successful refresh.
 pub struct Refreshed {
     pub session: Arc<Session>,
     pub minted: Minted,
@@ -71,7 +70,8 @@ impl ServiceCall<'_> {
         match refreshed.await {
             // The session ended after it was checked. Check again to report why it ended.
             Err(ActError::Ended) => check().await.and(Err(ActError::Ended.into())),
-            // A concurrent step-up may have replaced the secret, and its factor is in this JWT.
+            // A concurrent step-up may have replaced the secret and added a factor to this JWT, so
+            // validate again.
             Ok(refreshed) if refreshed.minted.version != version => {
                 check().await.and(Ok(refreshed))
             }

@@ -1,5 +1,5 @@
-//! Revokes sessions that no single command can select, such as those of one application. One call
-//! writes a log entry for each [`LISTED_MAX`] sessions.
+//! Revokes sessions that no single command can select, such as all of an application's. Writes one
+//! log entry per [`LISTED_SESSIONS_MAX`] sessions.
 
 use crate::call::ServiceCall;
 use crate::error::{Problem, problems};
@@ -13,15 +13,15 @@ use curfew_state::State;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// How many pages of a user's sessions are visited to count them by application.
+/// Maximum pages to scan when counting a user's sessions by application.
 const COUNTED_PAGES_MAX: usize = 400;
 
-/// Limits a revocation to some sessions of its user.
+/// Restricts a revocation to a subset of the user's sessions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct UserFilter {
-    /// Only those that started before this moment.
+    /// Matches sessions that started before this time.
     pub before: Option<Timestamp>,
-    /// Only those of this added application, and of the applications that share its users.
+    /// Matches sessions of this application and of applications that share its users.
     pub application: Option<String>,
 }
 
@@ -37,10 +37,9 @@ impl UserFilter {
     }
 }
 
-/// The sessions to search for.
 #[derive(Clone, Copy)]
 pub(crate) enum Search<'a> {
-    /// All sessions that keys of this application have started.
+    /// All sessions started with this application's API keys.
     Application(&'a str),
     /// The sessions of one of the caller's users.
     User(&'a UserSelector, &'a UserFilter),
@@ -56,7 +55,8 @@ impl Search<'_> {
     ) -> Result<AppliedWrite, Problem> {
         let mut within = self.begin(call).await?;
         if let Some(exclude) = self.exclusion(call) {
-            // First this, so that no session can be found between the list and the exclusion.
+            // Write the exclusion first, so that a session discovered after the scan cannot escape
+            // revocation.
             call.without_idempotency()
                 .write(Command::Exclude(exclude), None)
                 .await?;
@@ -70,7 +70,7 @@ impl Search<'_> {
             }
             let selector = Selector::Listed(found);
             if within.is_empty() && first_index.is_none() {
-                // One entry does it all, so it can record the result for a retry too.
+                // A single entry is enough, so it can also record the idempotent result.
                 return call.revoke(selector, reason).await;
             }
             let written = call.without_idempotency().revoke(selector, reason);
@@ -93,8 +93,8 @@ impl Search<'_> {
         })
     }
 
-    /// Lets the revocation count for sessions that the cluster may still find; `None` if it looks for
-    /// none.
+    /// Builds the command that extends the revocation to sessions that a running import or reindex
+    /// has yet to discover, if any.
     fn exclusion(self, call: ServiceCall<'_>) -> Option<Exclude> {
         let state = call.state();
         let mut applications = state.incomplete_applications();
@@ -117,7 +117,7 @@ impl Search<'_> {
         })
     }
 
-    /// Counts the sessions, as of the index that it also returns.
+    /// Returns the number of matching sessions and the log index of the read.
     pub(crate) async fn count(self, call: ServiceCall<'_>) -> Result<(u64, LogIndex), Problem> {
         let mut within = self.begin(call).await?;
         let mut count = 0;
@@ -127,7 +127,7 @@ impl Search<'_> {
         Ok((count, within.end - 1))
     }
 
-    /// The start indexes of all sessions that were acknowledged before the call.
+    /// Returns a range that covers the start index of every previously acknowledged session.
     async fn begin(self, call: ServiceCall<'_>) -> Result<Range<LogIndex>, Problem> {
         call.catch_up().await?;
         let now = call.now();
@@ -145,10 +145,10 @@ impl Search<'_> {
         Ok(0..call.state().last_applied() + 1)
     }
 
-    /// The start indexes of the next sessions. Takes what it has visited out of `within`.
+    /// Returns the start indexes of the next page of matches, and advances `range`.
     async fn page(self, call: ServiceCall<'_>, within: &mut Range<LogIndex>) -> Vec<LogIndex> {
         if within.start > 0 {
-            // Other requests of this thread get their turn.
+            // Let other requests on this thread run.
             tokio::task::yield_now().await;
         }
         let (now, state) = (call.now(), call.state());
@@ -184,7 +184,7 @@ impl ServiceCall<'_> {
         Ok(Search::Application(name).count(self).await?.0)
     }
 
-    /// Whether a revocation of a user by this caller is meant for a session with that user id.
+    /// Whether this caller's revocation of `user` applies to `session`.
     fn selects(
         self,
         state: &State,
@@ -197,8 +197,8 @@ impl ServiceCall<'_> {
             && self.caller.has_user_of(state, session)
     }
 
-    /// In which applications a revocation of a user has ended how many of its `revoked` sessions.
-    /// `written` is `None` for a dry run. The sum is lower if this node does not know them all.
+    /// Breaks down a user's `revoked` session count by application. `applied` is `None` for a dry
+    /// run. The total may be lower if this node cannot find every session.
     pub async fn count_by_application(
         self,
         (user, only): (&UserSelector, &UserFilter),

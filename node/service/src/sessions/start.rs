@@ -37,7 +37,6 @@ pub struct NewSession {
     pub earlier: Option<TokenHash>,
     /// The ID token of the user's login at an identity provider.
     pub id_token: Option<String>,
-    /// The data to attach to the session.
     pub data: Option<Blob>,
     /// If `None`, the policy's default at the time the session starts.
     pub ttl_ms: Option<u64>,
@@ -163,7 +162,6 @@ impl ServiceCall<'_> {
     }
 }
 
-/// The error for an application-supplied token that belongs to another active session.
 fn token_taken() -> Problem {
     Problem::new(
         Kind::TokenTaken,
@@ -205,8 +203,7 @@ impl StartRules {
     }
 }
 
-/// Builds the `Start` command. `made` holds the generated session token, or `None` if the
-/// application supplied one.
+/// Builds the `Start` command. `generated_token` is `None` if the application supplied a token.
 fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &Caller) -> Start {
     let made = made.map(|bytes| hash_of_secret(&bytes, new.rotation));
     let own_token = made.is_none();
@@ -238,8 +235,7 @@ fn start(new: NewSession, made: Option<[u8; 32]>, rules: &StartRules, caller: &C
     }
 }
 
-/// Checks the combined size of a session's attributes and claims before the session is created or
-/// updated.
+/// Checks the combined size of a session's attributes and claims.
 pub(crate) fn must_hold_data(session: &Session, policy: &Policy) -> Result<(), Problem> {
     let (bytes, max) = (session.data_bytes(), policy.session_data_max_bytes);
     if bytes <= max {
@@ -250,8 +246,8 @@ pub(crate) fn must_hold_data(session: &Session, policy: &Policy) -> Result<(), P
     )))
 }
 
-/// Checks that a session's JWTs will not be too large, before the session is created or updated.
-/// The claims, audience, and user ID have individual limits, but so does the JWT as a whole.
+/// Checks that a session's JWTs will fit the overall size limit, which the limits on individual
+/// fields do not guarantee.
 pub(crate) fn must_fit(
     service: &Service,
     draft: &Session,
@@ -277,7 +273,7 @@ pub(crate) fn must_fit(
     jwt::keys(service)?.fits(mint).map_err(problems::not_minted)
 }
 
-/// Builds the record that the session would have, so that [`must_fit`] can check it.
+/// Builds the record that the session would have, for size checks.
 fn draft(start: &Start, rules: &StartRules) -> Session {
     let now = rules.now;
     Session {

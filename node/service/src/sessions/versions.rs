@@ -7,24 +7,21 @@ use crate::error::{Kind, Problem};
 pub struct Expected(pub Option<Vec<u64>>);
 
 impl Expected {
-    /// Only this version.
     pub fn only(version: u64) -> Self {
         Self(Some(vec![version]))
     }
 
-    /// Whether the caller named versions.
     pub fn is_given(&self) -> bool {
         self.0.is_some()
     }
 
-    /// Whether this version may be changed.
     pub fn allows(&self, version: u64) -> bool {
         self.0
             .as_ref()
             .is_none_or(|versions| versions.contains(&version))
     }
 
-    /// The error for a `what`, such as a session, that is not at an expected version.
+    /// Builds a version mismatch error for a `resource`, such as "session".
     pub(crate) fn mismatch(&self, what: &str, version: u64) -> Problem {
         let detail = if self.0.as_ref().is_some_and(Vec::is_empty) {
             format!(

@@ -7,38 +7,35 @@ use curfew_model::domain::{ImportOrigin, Link, PlainContent, Session, Timestamp,
 use curfew_state::{PlainValue, SessionData};
 use std::sync::Arc;
 
-/// The most keys of one transaction. One log entry compares and writes them all.
+/// Maximum keys per transaction, because they must all fit in one log entry.
 const KEYS_MAX: usize = 512;
 
-/// The value under a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredValue {
     pub value: Bytes,
-    /// How much longer it lives, milliseconds. `None`: as long as the policy allows.
+    /// The remaining TTL. `None` means as long as the policy allows.
     pub ttl_ms: Option<u64>,
-    /// When it ends without a renewal. That can be later than `ttl_ms` says.
+    /// The expiration time, which can be later than `ttl_ms` implies.
     pub expires_at: Option<Timestamp>,
-    /// When it was read.
     pub at: Timestamp,
 }
 
-/// An active session under a key.
 #[derive(Clone)]
 pub(super) struct Present {
     pub(super) session: Arc<Session>,
     pub(super) version: StoredVersion,
     /// `None` for a session without data.
     pub(super) value: Option<StoredValue>,
-    /// As [`SessionData::ttl_ms`].
+    /// See [`SessionData::ttl_ms`].
     pub(super) asked_ms: Option<u64>,
-    /// As [`SessionData::is_imported`].
+    /// See [`SessionData::is_imported`].
     pub(super) is_imported: bool,
-    /// As [`SessionData::origin`].
+    /// See [`SessionData::origin`].
     pub(super) origin: Option<ImportOrigin>,
 }
 
 impl Present {
-    /// `left_ms` turns the lifetime that the application has asked for into what is left of it.
+    /// `remaining_ms` maps the requested TTL to the remaining TTL.
     pub(super) fn new(
         session: Arc<Session>,
         data: Option<SessionData>,
@@ -67,41 +64,37 @@ impl Present {
     }
 }
 
-/// The keys of a transaction, in the order of their first use.
+/// A transaction's keys, in order of first use, and its pending writes.
 #[derive(Default)]
 pub(super) struct Draft {
     pub(super) keys: Vec<DraftKey>,
     pub(super) plain: Vec<PlainDraft>,
     pub(super) plain_writes: Vec<PlainWrite>,
-    /// Whether the transaction has asked for more than one entry can do. Then nothing is written.
+    /// Set if the transaction cannot fit in one log entry, in which case nothing is written.
     pub(super) refused: Option<Problem>,
     /// Whether a transaction that only renews keys succeeds even if the disk is full.
     pub(super) may_skip_renewal: bool,
 }
 
-/// One key of a transaction.
 pub(super) struct DraftKey {
     pub(super) token: TokenHash,
     /// The session under the key when the transaction first used it.
     pub(super) found: Option<Present>,
-    /// Whether that session is to end.
+    /// Whether the transaction revokes `original`.
     pub(super) is_ended: bool,
     pub(super) new: Option<NewValue>,
     pub(super) lifetime: AskedLifetime,
-    /// When the transaction first used the key.
     at: Timestamp,
 }
 
-/// One plain key of a transaction.
 pub(super) struct PlainDraft {
     pub(super) slot: TokenHash,
-    /// The version of its value when the transaction first used it.
+    /// The value's version when the transaction first used the key.
     pub(super) found: Option<StoredVersion>,
-    /// What it holds after the writes so far.
+    /// The content with pending writes applied.
     pub(super) content: Option<PlainContent>,
 }
 
-/// What a transaction stores under a key.
 pub(super) struct NewValue {
     pub(super) key: Vec<u8>,
     pub(super) value: Bytes,
@@ -109,7 +102,7 @@ pub(super) struct NewValue {
     pub(super) moved: Option<MovedSession>,
 }
 
-/// What a session had under the key that it comes from.
+/// The state that a renamed session carries over from its old key.
 #[derive(Default)]
 pub(super) struct MovedSession {
     pub(super) user_id: Option<String>,
@@ -122,7 +115,7 @@ impl Draft {
         session.or(self.plain.first().map(|key| key.slot))
     }
 
-    /// The entry of a key. `find` reads the key if this is its first use.
+    /// Returns the entry for a session key, calling `load` on first use.
     pub(super) fn key(
         &mut self,
         token: TokenHash,
@@ -143,7 +136,7 @@ impl Draft {
         }))
     }
 
-    /// The entry of a plain key. `find` reads the key if this is its first use.
+    /// Returns the entry for a non-session key, calling `load` on first use.
     pub(super) fn plain(
         &mut self,
         slot: TokenHash,
@@ -161,7 +154,7 @@ impl Draft {
         }))
     }
 
-    /// Notes a write under a plain key that the transaction has read, and what it leaves there.
+    /// Queues a write to a non-session key, which the transaction must already have read.
     pub(super) fn write_plain(
         &mut self,
         slot: TokenHash,
@@ -182,7 +175,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Refuses the whole transaction.
+    /// Rejects the whole transaction.
     pub(super) fn refuse(&mut self, why: String) -> Problem {
         self.refused
             .insert(Problem::field(format!("{why}; no changes were made")))
@@ -191,7 +184,7 @@ impl Draft {
 }
 
 impl DraftKey {
-    /// The session that was found, unless the transaction ends it.
+    /// Returns the original session, unless the transaction has removed it.
     pub(super) fn kept(&self) -> Option<&Present> {
         self.found.as_ref().filter(|_| !self.is_ended)
     }
@@ -200,7 +193,7 @@ impl DraftKey {
         self.new.is_some() || self.kept().is_some()
     }
 
-    /// The value after the writes so far.
+    /// Returns the value with pending writes applied.
     pub(super) fn value(&self) -> Option<StoredValue> {
         let kept = self.kept().and_then(|present| present.value.as_ref());
         let new = self.new.as_ref().map(|new| &new.value);

@@ -11,14 +11,14 @@ use std::sync::PoisonError;
 
 const LOG_TARGET: &str = "curfew_api::service::stored::expiry";
 
-/// Two moments stand for the same lifetime if these differ by at most this part.
+/// Two TTLs are treated as equal if they differ by at most 1/50.
 const SAME_LIFETIME_PART: u64 = 50;
 
 impl StoredSessions<'_> {
-    /// Gives a session another lifetime. Returns whether the key has a session.
+    /// Sets a key's lifetime. Returns whether the key exists.
     ///
     /// # Errors
-    /// As [`Self::put`].
+    /// Same as [`Self::put`].
     pub async fn expire(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
         self.call.caller.need(ApiScope::SessionsWrite)?;
         let is_absolute = matches!(lifetime, Lifetime::Until(_));
@@ -46,8 +46,8 @@ impl StoredSessions<'_> {
         self.renew(&present, lifetime).await
     }
 
-    /// Whether the margin of a session covers a lifetime that is about the one before. An application
-    /// that sends a moment asks for a slightly different lifetime each time.
+    /// Whether the requested TTL is close to the previous one and covered by the renewal margin. An
+    /// absolute expiration time yields a slightly different TTL on every request.
     fn margin_covers(self, present: &Present, asked_ms: Option<u64>) -> bool {
         let is_near = |(old, new): (u64, u64)| old.abs_diff(new) <= old / SAME_LIFETIME_PART;
         present.asked_ms.zip(asked_ms).is_some_and(is_near)
@@ -116,7 +116,7 @@ impl StoredSessions<'_> {
         })
     }
 
-    /// Counts a lifetime that the policy cuts, and logs the first one of each application.
+    /// Counts a lifetime capped by the policy, and logs a warning once per application and setting.
     pub(super) fn report_cut(self, lifetime: StoredLifetime, has_user: bool) {
         if !lifetime.is_cut {
             return;

@@ -16,35 +16,32 @@ use curfew_state::SessionData;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// The stored sessions, as one call sees them.
+/// A per-call handle to the stored sessions.
 #[derive(Clone, Copy)]
 pub struct StoredSessions<'a> {
     pub call: ServiceCall<'a>,
-    /// What the connection has read, if the order of its reads and writes means something.
+    /// The connection's recent reads, if they can be used to detect late saves.
     pub read: Option<&'a RefCell<KeysRead>>,
-    /// The number of the Redis database. Writes set it as a label, and reads ignore it.
+    /// The Redis database number. Writes store it as a label, and reads ignore it.
     pub database: u16,
-    /// The application for which an operator imports; `None`: that of the caller.
+    /// Overrides the caller's application during an import.
     pub(super) imported_for: Option<&'a str>,
-    /// Inside a transaction, writes go here, and reads see them.
+    /// The pending writes of the current transaction, if any.
     pub(super) draft: Option<&'a RefCell<Draft>>,
 }
 
-/// How long a session is to live.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lifetime {
     /// As long as the policy allows.
     Policy,
-    /// This many milliseconds.
     Ms(u64),
-    /// Until this moment, milliseconds since the epoch.
+    /// Until this Unix timestamp, in milliseconds.
     Until(u64),
-    /// As long as before.
+    /// Keep the current lifetime.
     Keep,
 }
 
 impl<'a> ServiceCall<'a> {
-    /// The stored sessions of the caller's application.
     pub fn stored(self, read: Option<&'a RefCell<KeysRead>>) -> StoredSessions<'a> {
         StoredSessions {
             call: self.without_idempotency(),
@@ -57,13 +54,13 @@ impl<'a> ServiceCall<'a> {
 }
 
 impl<'a> StoredSessions<'a> {
-    /// The application of new sessions.
+    /// Returns the application that owns new sessions.
     pub(super) fn application(self) -> &'a str {
         self.imported_for.unwrap_or(self.call.caller.application())
     }
 
-    /// Waits until this node has applied every write that was acknowledged before. A transaction has
-    /// done that at its start.
+    /// Waits until this node has applied every acknowledged write. Transactions do this only once,
+    /// at the start.
     pub(super) async fn catch_up(self) -> Result<(), Problem> {
         if self.draft.is_none() {
             ReadConsistency::Strict.ready(self.call).await?;
@@ -78,11 +75,11 @@ impl<'a> StoredSessions<'a> {
         written.count.ok_or_else(|| problems::surprise("store"))
     }
 
-    /// Proposes a command that prepares a read. The read takes place now, however long it has waited.
-    /// It may be repeated, whatever became of the command.
+    /// Proposes a command that a read depends on. Time spent waiting does not count against its
+    /// deadline, and it is safe to retry even if the outcome is unknown.
     pub(super) async fn write_for_a_read(self, command: Command) -> Result<(), Problem> {
         let write = self.anew(async |store| store.call.write(command, None).await);
-        // This is rare. Without the box, each read would copy the large future of a write.
+        // Box this rare path to keep the future of every read small.
         match Box::pin(write).await {
             Err(problem) if problem.kind() == Kind::OutcomeUnknown => Err(Problem::new(
                 Kind::NoLeader,
@@ -92,8 +89,8 @@ impl<'a> StoredSessions<'a> {
         }
     }
 
-    /// Runs writes whose age counts from now: they replace nothing that an application has written since,
-    /// however late they come.
+    /// Runs `operation` as if the request had just arrived. Use this only for writes that cannot
+    /// overwrite newer application data.
     pub(super) async fn anew<T>(self, work: impl AsyncFnOnce(StoredSessions<'_>) -> T) -> T {
         let arrival = &Arrival::new(self.call.service.clock.boot());
         let call = ServiceCall {
@@ -103,7 +100,7 @@ impl<'a> StoredSessions<'a> {
         work(StoredSessions { call, ..self }).await
     }
 
-    /// The active session under a key, as this node knows it.
+    /// Looks up a key's active session in this node's state.
     pub(super) fn present(self, token: &TokenHash) -> Result<Option<Present>, Problem> {
         let (now, state) = (self.call.now(), self.call.state());
         let Some(session) = state.active_by_token(token, now) else {
@@ -132,7 +129,7 @@ impl<'a> StoredSessions<'a> {
         Ok(Some(Present::new(session, data, now, left_ms)))
     }
 
-    /// Runs `work` on a key of the transaction; `None` outside a transaction.
+    /// Runs `operation` on the transaction's entry for a key. Returns `None` outside a transaction.
     pub(super) fn drafted<T>(
         self,
         token: TokenHash,
@@ -164,7 +161,7 @@ impl<'a> StoredSessions<'a> {
         self.call.state().stored_lifetime(asked_ms, has_user)
     }
 
-    /// The label that a write gets. Earlier releases cannot store one.
+    /// Returns the database label for writes, or 0 while a member is too old to store labels.
     pub(super) fn label(self) -> u16 {
         match self.call.state().has_level(APPLICATIONS_LEVEL) {
             true => self.database,
@@ -185,14 +182,13 @@ impl<'a> StoredSessions<'a> {
 }
 
 impl Service {
-    /// The key of a stored session; `None` if this node lacks the secret that encrypts it.
+    /// Returns `None` if this node lacks the secret that encrypts the key.
     pub(super) fn key_of(&self, session: &Session, data: &SessionData) -> Option<Vec<u8>> {
         self.secrets
             .unseal_key(&session.token.0, data.name.as_ref()?)
     }
 }
 
-/// The error for a key under which another application has a session.
 pub(super) fn other_application() -> Problem {
     Problem::new(
         Kind::InsufficientScope,
@@ -200,7 +196,7 @@ pub(super) fn other_application() -> Problem {
     )
 }
 
-/// The hash under which the state finds the session of a key.
+/// Validates a key and returns the hash that its session is indexed by.
 pub(super) fn token_of(key: &[u8]) -> Result<TokenHash, Problem> {
     if key.is_empty() || key.len() > SESSION_KEY_MAX_BYTES {
         return Err(Problem::field(format!(
@@ -211,7 +207,7 @@ pub(super) fn token_of(key: &[u8]) -> Result<TokenHash, Problem> {
     Ok(hash_of_key(key))
 }
 
-/// The error for a command that a change of the patterns has overtaken.
+/// Builds the error for a command that raced with a change to the key patterns.
 pub(super) fn keys_have_changed() -> Problem {
     Problem::new(
         Kind::Overloaded,

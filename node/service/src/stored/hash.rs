@@ -11,7 +11,6 @@ use curfew_model::domain::Timestamp;
 use curfew_values::StoredHash;
 
 impl StoredValue {
-    /// Whether it is a hash, and no string.
     #[must_use]
     pub fn is_hash(&self) -> bool {
         StoredHash::has_signature(&self.value)
@@ -23,10 +22,10 @@ impl StoredValue {
 }
 
 impl StoredSessions<'_> {
-    /// Runs `read` on the hash under a key. An empty key has a hash without fields.
+    /// Calls `read` with the hash at `key`. A missing key is treated as an empty hash.
     ///
     /// # Errors
-    /// As [`Self::get`], and when the key has a string.
+    /// Same as [`Self::get`], or if the key holds a string.
     pub async fn read_hash<T>(
         self,
         key: &[u8],
@@ -48,7 +47,7 @@ impl StoredSessions<'_> {
     /// Updates a hash atomically, and returns the command's result. A hash without fields is deleted.
     ///
     /// # Errors
-    /// As [`Self::atomically`], and if the key holds a string or a field cannot be incremented.
+    /// Same as [`Self::atomically`], or if the key holds a string or a field cannot be incremented.
     pub async fn update_hash(self, key: &[u8], update: HashUpdate) -> Result<i64, Problem> {
         self.call.caller.need(ApiScope::SessionsWrite)?;
         self.must_know_hashes()?;
@@ -113,8 +112,8 @@ impl StoredSessions<'_> {
         has_level.then_some(()).ok_or_else(|| Problem::field(why))
     }
 
-    /// Reads inside a transaction. Unlike a read by the application, this one does not make a late write
-    /// pass as a new login.
+    /// Reads a value inside a transaction. The read is not recorded, so it cannot make a late save
+    /// look like a new login.
     async fn value_to_change(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         if let Some(plain) = self.plain_key(key).await? {
             return self.plain_value(plain);

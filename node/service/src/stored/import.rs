@@ -22,64 +22,59 @@ use curfew_values::{Reading, StoredHash};
 use futures::{StreamExt as _, stream};
 use std::collections::HashSet;
 
-/// The most revocations that are compared with the users of a batch.
+/// Maximum revocations to check a batch against.
 const REVOCATIONS_MAX: usize = 100_000;
-/// How much earlier a session may end here than there, milliseconds: the value travels for a while.
+/// How much earlier a session may expire here than in the source, to allow for transfer time.
 const TOLERANCE_MS: u64 = 1_000;
-/// How many sessions of a batch are written at once.
 const AT_ONCE: usize = 256;
 
-/// The most keys on a page of imported sessions.
 const PAGE_MAX: usize = 1_000;
 
-/// What the requests of one run have in common.
+/// Settings shared by all requests of an import run.
 pub struct ImportRun {
     pub application: String,
     /// The values were read after this log index.
     pub read_after: Option<LogIndex>,
-    /// The name of the old store.
+    /// The name of the source store.
     pub source: Option<String>,
-    /// The label of the sessions.
+    /// The Redis database to label the sessions with.
     pub database: u16,
-    /// Whether the logouts since an earlier import do not count.
+    /// Whether to ignore logouts recorded since an earlier import.
     pub anew: bool,
 }
 
-/// Sessions that an import has brought.
+/// A page of previously imported keys.
 #[derive(Default)]
 pub struct ImportedKeys {
-    /// Those that their source must still have, unless they were logged out there.
+    /// Keys that should still exist in the source, unless the user logged out there.
     pub tokens: Vec<TokenHash>,
-    /// How many come from another source.
+    /// The number of keys imported from other sources.
     pub of_other_sources: u64,
-    /// Where the next page begins.
+    /// The cursor for the next page.
     pub next: Option<LogIndex>,
 }
 
-/// A session as the old store has it.
+/// A session read from the source store.
 pub struct ImportedValue {
     pub key: Vec<u8>,
     pub value: Vec<u8>,
-    /// How much longer it lives. `None`: the old store sets no limit.
+    /// The remaining TTL, or `None` if the key never expires.
     pub ttl_ms: Option<u64>,
 }
 
-/// What became of an imported session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Imported {
-    /// It is stored.
     Stored,
-    /// It was stored already, with the same value.
+    /// The same value was already stored.
     Unchanged,
-    /// A session has ended here under this key.
+    /// The key's session has ended in Curfew.
     Ended,
-    /// An application has written here under this key.
+    /// An application has written to the key in Curfew.
     Changed,
-    /// The sessions of its user were revoked since the import began.
+    /// The user's sessions were revoked after the import began.
     Revoked,
 }
 
-/// Whose sessions were revoked after a log index.
 #[derive(Default)]
 struct RevokedUsers {
     everybody: bool,
@@ -87,11 +82,11 @@ struct RevokedUsers {
 }
 
 impl<'a> ServiceCall<'a> {
-    /// Takes over sessions for an application, and ends the imported ones under `removed`. Returns
-    /// what became of each, and how many were ended.
+    /// Imports `sessions` and revokes the previously imported sessions in `removed`. Returns each
+    /// import's outcome and the number revoked.
     ///
     /// # Errors
-    /// When no majority answers, or the cluster has forgotten logouts that would count.
+    /// If a quorum does not respond, or relevant revocations have been pruned.
     pub async fn import(
         self,
         run: &'a ImportRun,
@@ -111,7 +106,7 @@ impl<'a> ServiceCall<'a> {
         let revoked = store.revoked_after(read_after).await?;
         let imports = sessions.iter().map(|new| store.import(&revoked, run, new));
         let mut imported: Vec<_> = stream::iter(imports).buffered(AT_ONCE).collect().await;
-        // A revocation may have come between the first look and the write.
+        // A revocation may have arrived between the first check and the write.
         let revoked = store.revoked_after(read_after).await?;
         for (new, result) in sessions.iter().zip(&mut imported) {
             if matches!(result, Ok(Imported::Stored)) && store.is_covered(&revoked, new) {
@@ -120,7 +115,7 @@ impl<'a> ServiceCall<'a> {
             }
         }
         if !removed.is_empty() {
-            // Another node may have imported one of these a moment ago (G10).
+            // Another node may have just imported one of these keys (G10).
             self.catch_up().await?;
         }
         let mut ended = 0;
@@ -130,10 +125,11 @@ impl<'a> ServiceCall<'a> {
         Ok((imported, ended))
     }
 
-    /// A page of the imported sessions of an application. A later run looks for them in their source.
+    /// Returns a page of an application's imported keys, so that a later run can check them against
+    /// the source.
     ///
     /// # Errors
-    /// When the caller may not import, or no majority answers.
+    /// If the caller may not import, or a quorum does not respond.
     pub async fn imported_keys(
         self,
         application: &str,
@@ -170,7 +166,7 @@ impl<'a> ServiceCall<'a> {
             .filter(|(_, it)| it.is_imported || it.origin.is_some())
         {
             match data.origin.filter(|origin| origin.source == source) {
-                // The application has renewed it here, and the source has let it expire.
+                // The session was renewed in Curfew but has expired in the source.
                 Some(origin) if origin.expires_at.is_some_and(|at| at <= now) => {}
                 Some(_) => keys.tokens.push(session.token),
                 None => keys.of_other_sources += 1,
@@ -186,7 +182,7 @@ fn source_hash(source: &str) -> u64 {
 }
 
 impl StoredSessions<'_> {
-    /// Has the cluster remember logouts from now on. A cluster with an earlier release cannot.
+    /// Tells the cluster to start recording logouts, if every member supports it.
     async fn open_import(self, run: &ImportRun) -> Result<(), Problem> {
         let (anew, has_source) = (run.anew, run.source.is_some());
         let (application, now) = (self.application().to_owned(), self.call.now());
@@ -203,7 +199,7 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    /// Waits until this node knows every acknowledged revocation.
+    /// Catches up, then returns the users revoked after a log index.
     async fn revoked_after(self, after: Option<LogIndex>) -> Result<RevokedUsers, Problem> {
         let mut revoked = RevokedUsers::default();
         let Some(after) = after else {
@@ -226,7 +222,6 @@ impl StoredSessions<'_> {
         Ok(revoked)
     }
 
-    /// Whether the sessions of the user in a value were revoked.
     fn is_covered(self, revoked: &RevokedUsers, new: &ImportedValue) -> bool {
         let user = || self.reader().inspect(&new.key, &new.value).ok()?.user;
         let is_revoked = revoked.everybody
@@ -297,7 +292,7 @@ impl StoredSessions<'_> {
                 )
                 .await?;
             put.facts.origin = origin;
-            // A caller without a source decides itself which revocations count.
+            // Without a source, the caller's `read_after` determines which revocations apply.
             if has_level && origin.is_none() {
                 put.facts.read_after = run.read_after.unwrap_or(LogIndex::MAX);
             }
@@ -335,7 +330,7 @@ impl StoredSessions<'_> {
         })
     }
 
-    /// Whether the old store has lost the user with whom an import has started the session.
+    /// Whether the source's value no longer identifies the user that the session was imported with.
     fn was_logged_out(self, present: &Present, new: &ImportedValue) -> bool {
         let user = &present.session.user_id;
         present.origin.is_some()
@@ -349,8 +344,8 @@ impl StoredSessions<'_> {
         state.has_ended_for_import(&token, application) || state.is_key_excluded(application, token)
     }
 
-    /// Ends an imported session again, and returns how many have ended. One without a known source
-    /// stays if an application has changed it here.
+    /// Removes an imported key and returns the number removed. A session with no known source is
+    /// retained if an application has modified it.
     async fn remove_imported(self, token: TokenHash) -> Result<u64, Problem> {
         let Some(present) = self
             .present(&token)?
@@ -370,8 +365,8 @@ impl StoredSessions<'_> {
             .await
     }
 
-    /// Whether a session ends here earlier than there. It may have been renewed here, so an import
-    /// never shortens its life.
+    /// Whether a session would expire earlier here than in the source. An import never shortens a
+    /// lifetime, because the session may have been renewed here.
     fn ends_early(self, present: &Present, ttl_ms: u64) -> bool {
         let lifetime = self.lifetime(present, Some(ttl_ms));
         let expires_at = present.session.expires_at.plus_ms(TOLERANCE_MS);
@@ -379,8 +374,7 @@ impl StoredSessions<'_> {
     }
 }
 
-/// Whether a session must learn its origin anew: it has another source, or the source has renewed it
-/// by more than a tenth.
+/// Whether the source has changed, or has extended the session's lifetime by more than 10%.
 fn is_outdated(known: Option<ImportOrigin>, new: Option<ImportOrigin>, now: Timestamp) -> bool {
     let (Some(known), Some(new)) = (known, new) else {
         return new.is_some();

@@ -4,12 +4,12 @@
 use curfew_model::domain::{LogIndex, TokenHash};
 use std::collections::VecDeque;
 
-/// How many keys a connection remembers. A PHP process uses a few for each page, and has a
-/// connection of its own. For a pool of connections, the order of reads and writes says nothing.
+/// Maximum keys tracked per connection. A PHP process has its own connection and uses only a few
+/// keys per page. For pooled connections, read order is meaningless anyway.
 const KEYS_MAX: usize = 16;
 
-/// What a connection last read under its latest keys: the start index of the session, or the index
-/// after the last applied entry if there was none.
+/// Maps each recently read key to its session's start index, or to the next log index if the key
+/// had no session.
 #[derive(Default)]
 pub struct KeysRead(VecDeque<(TokenHash, LogIndex)>);
 
@@ -26,7 +26,7 @@ impl KeysRead {
         self.0.retain(|(key, _)| !is_meant(key));
     }
 
-    /// What was last read under a key; 0 if nothing.
+    /// Returns the index recorded for `key`, or 0 if there is none.
     pub(super) fn under(&self, key: &TokenHash) -> LogIndex {
         let found = self.0.iter().find(|(known, _)| known == key);
         found.map_or(0, |(_, found)| *found)

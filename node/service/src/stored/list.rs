@@ -15,28 +15,27 @@ use curfew_state::{PlainValue, SessionData};
 use curfew_values::StoredHash;
 use std::sync::Arc;
 
-/// The cursors from here on are places among the plain values. JavaScript still reads them exactly.
+/// Cursors at or above this value refer to non-session keys. JavaScript can still represent them
+/// exactly.
 pub(super) const PLAIN_CURSOR: u64 = 1 << 52;
 
-/// A key in a listing.
 pub struct ListedKey {
     pub key: Vec<u8>,
     pub is_hash: bool,
 }
 
 impl StoredSessions<'_> {
-    /// A page of the keys: the sessions, oldest first, then the plain values.
-    /// `cursor` is 0 for the first page; 0 comes back after the
-    /// last. A page may be empty before the end.
+    /// Returns a page of keys: sessions, oldest first, then non-session keys. The scan starts and
+    /// ends at cursor 0, and any page may be empty.
     ///
     /// # Errors
-    /// When no majority answers, or this node cannot decrypt a key.
+    /// If a quorum does not respond, or this node cannot decrypt a key.
     pub async fn keys(self, cursor: u64, count: usize) -> Result<(Vec<ListedKey>, u64), Problem> {
         self.call.caller.need(ApiScope::SessionsRead)?;
         if cursor == 0 {
             self.catch_up().await?;
         } else {
-            // Other requests of this thread get their turn.
+            // Let other requests on this thread run.
             tokio::task::yield_now().await;
             self.call.service.must_be_fresh()?;
         }
@@ -85,10 +84,10 @@ impl StoredSessions<'_> {
         (self.call.state()).plain_page(self.application(), now, from, count)
     }
 
-    /// How many keys there are.
+    /// Returns the number of keys.
     ///
     /// # Errors
-    /// When no majority answers.
+    /// If a quorum does not respond.
     pub async fn count(self) -> Result<u64, Problem> {
         self.call.caller.need(ApiScope::SessionsRead)?;
         self.catch_up().await?;
@@ -101,15 +100,15 @@ impl StoredSessions<'_> {
         Ok(state.count_stored(is_own, now) + state.count_plain(self.application(), now))
     }
 
-    /// How many keys never expire, as this node knows it.
+    /// Counts the keys that never expire, using this node's state.
     #[must_use]
     pub fn count_permanent(self) -> u64 {
         self.call.state().plain_in(self.application()).permanent
     }
 
     /// Deletes anonymous sessions. User sessions and non-session keys are deleted only if the
-    /// caller may revoke every user's sessions. If `is_labelled` is set, this affects only keys
-    /// that were last written in the selected database.
+    /// caller may revoke every user's sessions. `selected_database_only` restricts this to keys
+    /// last written in the selected database.
     ///
     /// # Errors
     /// If no leader responds.
@@ -205,7 +204,6 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    /// The sessions on a page, as this node knows them.
     fn page(
         self,
         from: LogIndex,

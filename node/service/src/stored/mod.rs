@@ -2,9 +2,9 @@
 //!
 //! Every read waits for a barrier, so that a page load sees what the previous one wrote, regardless
 //! of the node. A write that changes nothing needs no log entry. The state machine decides
-//! everything else (`state/src/apply/stored/own_key.rs`).
+//! everything else (`state/src/apply/stored/session.rs`).
 //!
-//! Every operation first checks whether its key is a non-session key (`plain.rs`).
+//! Every operation first checks whether its key is a non-session key (`non_session.rs`).
 
 mod draft;
 mod expiry;

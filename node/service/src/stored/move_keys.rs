@@ -16,33 +16,33 @@ use curfew_values::Reading;
 use futures::future::join_all;
 use std::sync::Arc;
 
-/// What a change of the patterns does to the keys that are stored.
+/// The effect of a pattern change on the existing keys.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct MoveCounts {
-    /// The sessions that become plain values.
+    /// Sessions that become non-session keys.
     pub to_plain: u64,
-    /// Those of them with a user.
+    /// The subset of `to_non_session` that has a user.
     pub logins_to_plain: u64,
-    /// The plain values that become sessions.
+    /// Non-session keys that become sessions.
     pub to_sessions: u64,
-    /// The bytes of all plain values afterwards.
+    /// The total size of non-session values after conversion.
     pub plain_bytes: u64,
 }
 
-/// Stored keys that have the other kind by some patterns.
+/// A page of keys whose current kind does not match the patterns.
 enum Misplaced {
     Sessions(Vec<(Arc<Session>, SessionData)>),
     Plain(Vec<(Vec<u8>, Arc<PlainValue>)>),
 }
 
 impl Service {
-    /// The key of a plain value; `None` if this node lacks the secret that encrypts it.
+    /// Returns `None` if this node lacks the secret that encrypts the key.
     pub(super) fn plain_key_of(&self, value: &PlainValue) -> Option<Vec<u8>> {
         let owner = Owner::PlainKey(value.token);
         self.secrets.decrypt(&owner, &value.name).ok()
     }
 
-    /// Visits every stored key of an application, page by page. Blocks.
+    /// Scans all of an application's keys, one page at a time. This call blocks.
     fn find_misplaced(
         &self,
         application: &str,
@@ -86,7 +86,7 @@ impl Service {
         })
     }
 
-    /// The steps that are left for an application. Blocks.
+    /// Returns an application's remaining conversion steps. This call blocks.
     fn move_steps(&self, store: &ApplicationStore) -> Result<Vec<MoveStep>, Problem> {
         let mut steps = Vec::new();
         self.find_misplaced(&store.application, &store.plain, |found| match found {
@@ -104,7 +104,7 @@ impl Service {
     }
 }
 
-/// Moves all keys of an application, as the leader.
+/// Converts all of an application's mismatched keys. Runs on the leader.
 pub(super) async fn move_all(
     service: Arc<Service>,
     store: Arc<ApplicationStore>,
@@ -120,7 +120,7 @@ pub(super) async fn move_all(
         _ => Ok(()),
     };
     let mut result = Ok(());
-    // A key that cannot move does not hold up the others.
+    // Continue after a failure, so that one key cannot block the others.
     for some in steps.chunks(LISTED_MAX) {
         let done = join_all(some.iter().cloned().map(&propose)).await;
         result = done.into_iter().fold(result, Result::and);
@@ -130,10 +130,10 @@ pub(super) async fn move_all(
 }
 
 impl ServiceCall<'_> {
-    /// Counts what these patterns would move.
+    /// Counts the keys that `patterns` would convert.
     ///
     /// # Errors
-    /// When this node cannot decrypt a key.
+    /// If this node cannot decrypt a key.
     pub async fn count_moves(
         self,
         application: &str,
@@ -189,7 +189,7 @@ impl StoredSessions<'_> {
             Err(problem) if problem.kind() == Kind::VersionMismatch => Err(keys_have_changed()),
             Err(problem) if problem.is_taken() => Err(other_application()),
             Err(problem) => Err(problem),
-            // The caller reads the state of this node next.
+            // Catch up, because the caller reads this node's state next.
             Ok(()) => self.call.catch_up().await.map(drop),
         }
     }

@@ -11,7 +11,7 @@ use curfew_platform::random;
 use curfew_state::ApplicationStore;
 use curfew_values::StoredHash;
 
-/// A key that is plain by the fields of one version.
+/// A key that matches the non-session patterns as of `fields_version`.
 #[derive(Clone, Copy)]
 pub(super) struct PlainKey<'k> {
     key: &'k [u8],
@@ -33,21 +33,21 @@ impl<'k> PlainKey<'k> {
 }
 
 impl StoredSessions<'_> {
-    /// Whether a key is plain, as far as this node knows.
+    /// Checks `key` against this node's copy of the patterns, which may be stale.
     #[must_use]
     pub fn is_plain(self, key: &[u8]) -> bool {
         let store = self.call.state().store_of(self.application()).cloned();
         store.is_some_and(|it| it.plain.contains(key))
     }
 
-    /// `None` for the key of a session. If the key still holds a value of the other kind, moves that first.
+    /// Returns `None` for a session key. Performs any pending conversion of the key first.
     pub(super) async fn plain_key(self, key: &[u8]) -> Result<Option<PlainKey<'_>>, Problem> {
         let application = self.application();
         let Some(store) = self.call.state().store_of(application).cloned() else {
             return Ok(None);
         };
         if store.is_moving() {
-            // This is rare. Without the box, each command would copy the large future of a write.
+            // Box this rare path to keep the future of every command small.
             Box::pin(self.move_if_due(&store, key)).await?;
         }
         if !store.plain.contains(key) {
@@ -56,7 +56,7 @@ impl StoredSessions<'_> {
         PlainKey::new(&store, key).map(Some)
     }
 
-    /// Like [`Self::plain_key`], but also returns a non-session value that cannot be converted to a
+    /// Like [`Self::resolve_non_session_key`], but also returns a key that cannot be converted to a
     /// session, so that it can still be deleted.
     pub(super) async fn plain_key_to_delete(
         self,
@@ -102,7 +102,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// The value as this node knows it, after the writes of the transaction so far.
+    /// Reads a value from this node's state, with the transaction's pending writes applied.
     pub(super) fn plain_value(self, key: PlainKey<'_>) -> Result<Option<StoredValue>, Problem> {
         let now = self.call.now();
         Ok(self.plain_content(key)?.map(|it| value_of(it, now)))
@@ -122,7 +122,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Returns the number of [`PlainChange::applied_to`].
+    /// Applies `change` and returns the integer result of [`NonSessionChange::apply_to`].
     pub(super) async fn change_plain(
         self,
         key: PlainKey<'_>,
@@ -136,7 +136,7 @@ impl StoredSessions<'_> {
             }
             return Ok(number);
         }
-        // This node may be behind. What it answers without a log entry, it must know for certain.
+        // This node may be behind, so catch up before responding without a log entry.
         if !self.preview(key, &change).is_ok_and(|(_, _, it)| it) {
             self.catch_up().await?;
             if let (_, number, false) = self.preview(key, &change)? {
@@ -149,7 +149,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// What a change would leave and answer, and whether the log must have it.
+    /// Returns the new content, the command's result, and whether a log entry is needed.
     fn preview(
         self,
         key: PlainKey<'_>,
@@ -183,7 +183,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// A deletion for which the hash of the key is enough.
+    /// Builds a deletion, which needs only the key's hash.
     pub(super) fn plain_deletion(self, token: TokenHash, change: PlainChange) -> PlainWrite {
         PlainWrite {
             application: self.application().to_owned(),

@@ -9,21 +9,20 @@ use curfew_model::command::{ApplicationRead, Command};
 use curfew_model::domain::TokenHash;
 
 impl StoredSessions<'_> {
-    /// The value under a key.
+    /// Returns the value at `key`.
     ///
     /// # Errors
-    /// When no majority answers, or the key belongs to another application.
+    /// If a quorum does not respond, or the key belongs to another application.
     pub async fn get(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         self.call.caller.need(ApiScope::SessionsRead)?;
         self.find(key).await
     }
 
-    /// How much longer the session under a key lives, for a caller that is about to change that.
-    /// `None` means that the key has no session. `Some(None)` means that the session lives as long
-    /// as the policy allows.
+    /// Returns a key's remaining TTL to a caller that is about to change it. Returns `None` if the
+    /// key is missing, and `Some(None)` if only the policy limits its lifetime.
     ///
     /// # Errors
-    /// As [`Self::get`].
+    /// Same as [`Self::get`].
     #[allow(clippy::option_option, reason = "the two have different meanings")]
     pub async fn ttl_to_change(self, key: &[u8]) -> Result<Option<Option<u64>>, Problem> {
         self.call.caller.need(ApiScope::SessionsWrite)?;
@@ -33,13 +32,14 @@ impl StoredSessions<'_> {
     pub(super) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         let token = token_of(key)?;
         self.catch_up().await?;
-        // A command with many keys must not keep the thread from other connections.
+        // Don't let a command with many keys starve other connections.
         tokio::task::coop::consume_budget().await;
         if let Some(plain) = self.plain_key(key).await? {
             return self.plain_value(plain);
         }
         self.reread_if_due(key, &token).await?;
-        // Most keys have had only their active session. Then there is nothing to note, and it is decoded once.
+        // Fast path: most keys have only ever had one session, so decode it once and skip recording
+        // the read.
         let present = self
             .draft
             .map_or_else(|| self.present(&token), |_| Ok(None))?;
@@ -47,7 +47,7 @@ impl StoredSessions<'_> {
         if only.is_none() {
             self.note_read(token).await?;
         }
-        // Before the state is read: a login that starts in between has not been read.
+        // Get the index before reading the state, so that a login in between counts as unread.
         let next_index = self.call.service.cluster.applied() + 1;
         let drafted = self.drafted(token, |key| {
             (key.kept().map(|it| it.session.clone()), key.value())
@@ -70,7 +70,7 @@ impl StoredSessions<'_> {
         Ok(value)
     }
 
-    /// Records the read if a login has ended under the key. That decides whether a later write is late.
+    /// Records the read if a login has ended at this key, so that late saves can be detected.
     async fn note_read(self, token: TokenHash) -> Result<(), Problem> {
         let command = {
             let (now, state) = (self.call.now(), self.call.state());

@@ -12,14 +12,14 @@ use curfew_model::domain::{Session, TokenHash};
 use futures::future::join_all;
 use std::sync::Arc;
 
-/// How many sessions of one call are ended at the same time. They share batches of the log.
+/// Maximum concurrent deletions per call. Concurrent writes share log batches.
 const TOGETHER_MAX: usize = 256;
 
 impl StoredSessions<'_> {
-    /// Ends the sessions under these keys. Returns how many there were.
+    /// Deletes keys and returns how many existed.
     ///
     /// # Errors
-    /// As [`Self::put`].
+    /// Same as [`Self::put`].
     pub async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
         self.call.caller.need(ApiScope::SessionsRevoke)?;
         let (mut tokens, mut sessions, mut plain) = (Vec::new(), Vec::new(), Vec::new());
@@ -33,7 +33,7 @@ impl StoredSessions<'_> {
         }
         let mut ended = self.end_sessions(&tokens).await?;
         if ended < tokens.len() as u64 {
-            // This node has caught up meanwhile, and may have learnt that a key is a plain one.
+            // After catching up, this node may classify some of these as non-session keys.
             for key in sessions {
                 plain.extend(self.plain_key(key).await?);
             }
@@ -61,12 +61,12 @@ impl StoredSessions<'_> {
         }
         let mut sessions = self.sessions_under(tokens).await?;
         if sessions.len() < tokens.len() {
-            // Another node may have started one a moment ago.
+            // Another node may have just started a session at one of these keys.
             self.catch_up().await?;
             sessions = self.sessions_under(tokens).await?;
         }
         if sessions.len() < tokens.len() && self.exclude_from_import(tokens).await? {
-            // The import may have brought one in the meantime.
+            // One of these keys may have been imported in the meantime.
             sessions = self.sessions_under(tokens).await?;
         }
         self.audit_ends(sessions.iter());
@@ -83,13 +83,14 @@ impl StoredSessions<'_> {
             self.call.arrival.note_progress(started, clock.boot());
         }
         if ended == 0 && !sessions.is_empty() {
-            // They may have become plain values.
+            // The sessions may have been converted to non-session keys.
             self.catch_up().await?;
         }
         Ok(ended)
     }
 
-    /// What a connection stores after its own `DEL` of a value without a user is not late.
+    /// Ensures that a save is not considered late after the same connection deletes an anonymous
+    /// session.
     fn forget_reads_of_visitors(self, tokens: &[TokenHash]) {
         let (now, state) = (self.call.now(), self.call.state());
         let is_visitor = |token: &TokenHash| {
@@ -103,7 +104,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Keeps an open import from bringing the sessions under these keys. Returns whether one is open.
+    /// Excludes these keys from a running import. Returns `false` if no import is running.
     async fn exclude_from_import(self, tokens: &[TokenHash]) -> Result<bool, Problem> {
         if !self.call.state().has_open_import(self.application()) {
             return Ok(false);
@@ -123,7 +124,7 @@ impl StoredSessions<'_> {
         Ok(true)
     }
 
-    /// Refuses a key of another application before anything has ended.
+    /// Fails if any key belongs to another application, so that nothing is deleted.
     async fn sessions_under(self, tokens: &[TokenHash]) -> Result<Vec<Arc<Session>>, Problem> {
         let (clock, mut sessions) = (&self.call.service.clock, Vec::new());
         for (at, some) in tokens.chunks(TOGETHER_MAX).enumerate() {
@@ -132,7 +133,7 @@ impl StoredSessions<'_> {
                 sessions.extend(self.present(token)?.map(|present| present.session));
             }
             if at > 0 {
-                // Other requests of this thread get their turn.
+                // Let other requests on this thread run.
                 tokio::task::yield_now().await;
                 self.call.arrival.note_progress(started, clock.boot());
             }
@@ -167,7 +168,8 @@ impl StoredSessions<'_> {
     }
 }
 
-/// Adds the counts of some writes. After a failed one, says whether others were done.
+/// Adds the successful counts to `removed`. If any write failed, the error says whether others
+/// succeeded.
 fn add_ended(ended: &mut u64, results: Vec<Result<u64, Problem>>) -> Result<(), Problem> {
     *ended += results.iter().flatten().sum::<u64>();
     let problems = results.into_iter().filter_map(Result::err);

@@ -9,12 +9,12 @@ use curfew_model::codec::APPLICATIONS_LEVEL;
 use curfew_model::command::AskedLifetime;
 
 impl StoredSessions<'_> {
-    /// Ends the session under `from`, and starts it under `to` with its value, user, link and time
-    /// left. So a late write under the old key brings nothing back. Returns whether it has moved: if
-    /// `to` has a session, only with `replaces`. `None`: `from` has no session.
+    /// Revokes the session at `from` and recreates it at `to` with the same value, user, link, and
+    /// TTL, so that a late save cannot restore the old key. Returns `None` if `from` is missing,
+    /// and `Some(false)` if `to` exists and `overwrite` is not set.
     ///
     /// # Errors
-    /// As [`Self::atomically`].
+    /// Same as [`Self::atomically`].
     pub async fn rename(
         self,
         from: &[u8],

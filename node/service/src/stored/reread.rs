@@ -18,9 +18,8 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::service::stored::reread";
 
-/// How often a node looks whether it must walk.
 const PAUSE: Duration = Duration::from_millis(250);
-/// The most sessions that one log entry stands for.
+/// Maximum sessions scanned per log entry.
 const STEP_MAX: usize = 1_000;
 
 /// Runs until the node stops. Progress is stored in the replicated state, so a new leader resumes
@@ -60,7 +59,7 @@ pub async fn reindex_while_leading(service: Weak<Service>) {
     }
 }
 
-/// Returns whether the log has taken the result.
+/// Returns whether the reindex made progress.
 async fn step(service: Arc<Service>, reindex: Reindex) -> bool {
     let cluster = service.cluster.clone();
     let Ok(reread) = tokio::task::spawn_blocking(move || read_next(&service, reindex)).await else {

@@ -12,18 +12,18 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::slice;
 
-/// About how many sessions are read. Of more, every second or third one is, and so on.
+/// Approximate sample size. Larger sets are sampled at a fixed stride.
 const SAMPLE_MAX: u64 = 10_000;
-/// How many sessions without a link the search for ID tokens reads, and how many kinds it reports.
+/// Maximum unlinked sessions to search for ID tokens.
 const UNLINKED_READ_MAX: u64 = 1_000;
 const UNLINKED_KINDS_MAX: usize = 4;
 
 impl ServiceCall<'_> {
-    /// The shapes of the keys, the names of the fields, and which of them look like the user and the
+    /// Reports key patterns, field names, and the fields that appear to identify the user and
     /// device.
     ///
     /// # Errors
-    /// When the node stops.
+    /// If the node is stopping.
     pub async fn survey(self, application: &str) -> Result<Surveyed, Problem> {
         let survey = self.sample(application, Survey::default(), |survey, key, data| {
             survey.add(key, &data.data.0, data.ttl_ms.is_some());
@@ -32,10 +32,11 @@ impl ServiceCall<'_> {
         survey.await.map(Survey::finish)
     }
 
-    /// The paths among the application's own fields that find nothing in a sample of its sessions.
+    /// Returns the application's configured field paths that match nothing in a sample of its
+    /// sessions.
     ///
     /// # Errors
-    /// When the node stops.
+    /// If the node is stopping.
     pub async fn unmatched_paths(self, application: &str) -> Result<Vec<String>, Problem> {
         let store = self.state().store_of(application).cloned();
         let fields = store.map(|it| it.fields.clone()).unwrap_or_default();
@@ -55,10 +56,10 @@ impl ServiceCall<'_> {
         unmatched.await
     }
 
-    /// Whether the application keeps a copy of a session in the sample.
+    /// Whether the application also stores any sampled session in its own database.
     ///
     /// # Errors
-    /// When the node stops.
+    /// If the node is stopping.
     pub async fn has_copied_sessions(self, application: &str) -> Result<bool, Problem> {
         let search = self.sample(application, false, |is_found, key, _| {
             *is_found |= has_copy_in_database(key);
@@ -67,10 +68,10 @@ impl ServiceCall<'_> {
         search.await
     }
 
-    /// The kinds of ID tokens in a sample of the sessions that have no link.
+    /// Returns the kinds of ID tokens found in a sample of unlinked sessions.
     ///
     /// # Errors
-    /// When the node stops.
+    /// If the node is stopping.
     pub async fn unlinked_tokens(self, application: &str) -> Result<Vec<UnlinkedToken>, Problem> {
         let search = (self.service.clone(), 0, BTreeSet::new());
         let search = self.sample(application, search, |(service, read, found), key, data| {
@@ -86,11 +87,11 @@ impl ServiceCall<'_> {
         Ok(search.await?.2.into_iter().collect())
     }
 
-    /// How many of the first plain values have the login of a known framework. The paths of the
-    /// application do not count, because its records may have the same fields.
+    /// Counts sampled non-session values that contain a known framework's login. Ignores the
+    /// application's field paths, which may also match its other records.
     ///
     /// # Errors
-    /// When the node stops.
+    /// If the node is stopping.
     pub async fn plain_logins(self, application: &str) -> Result<u64, Problem> {
         let (service, application) = (self.service.clone(), application.to_owned());
         let count = move || {
@@ -115,7 +116,7 @@ impl ServiceCall<'_> {
         counted.map_err(|_| problems::surprise("survey"))
     }
 
-    /// Runs `visit` in another thread, with the key and the data of each session in the sample.
+    /// Calls `visit` on a blocking thread with the key and data of each sampled session.
     async fn sample<T: Send + 'static>(
         self,
         application: &str,

@@ -20,7 +20,7 @@ use curfew_model::domain::{Link, TokenHash};
 use curfew_telemetry::names;
 use std::cell::RefCell;
 
-/// The versions that keys had when a connection began to watch them. `None`: the key was empty.
+/// Each key's version at the time of `WATCH`, or `None` if the key did not exist.
 #[derive(Clone, Default)]
 pub struct WatchedKeys(Vec<(TokenHash, Option<StoredVersion>)>);
 
@@ -35,10 +35,10 @@ impl WatchedKeys {
 }
 
 impl StoredSessions<'_> {
-    /// Adds keys to those that a connection watches.
+    /// Adds `keys` to a connection's watched keys.
     ///
     /// # Errors
-    /// When no majority answers, or a key belongs to another application.
+    /// If a quorum does not respond, or a key belongs to another application.
     pub async fn watch(
         self,
         keys: &[&[u8]],
@@ -64,11 +64,10 @@ impl StoredSessions<'_> {
         Ok(watched)
     }
 
-    /// Runs `work` so that no other write comes between its reads and its writes. It may run several
-    /// times.
+    /// Runs `operation` atomically, retrying it on conflict.
     ///
     /// # Errors
-    /// Those of `work`; then nothing is written. Or those of the write.
+    /// If `operation` fails, in which case nothing is written, or if the commit fails.
     pub async fn atomically<T, E: From<Problem>>(
         self,
         work: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
@@ -80,11 +79,10 @@ impl StoredSessions<'_> {
         Ok(done.expect("no key is watched, so none has changed"))
     }
 
-    /// The same, unless one of the watched keys has changed. Then nothing is written, and the result
-    /// is `None`.
+    /// Like [`Self::atomically`], but returns `None` without writing if a watched key has changed.
     ///
     /// # Errors
-    /// As [`Self::atomically`].
+    /// Same as [`Self::atomically`].
     pub async fn if_unchanged<T, E: From<Problem>>(
         self,
         watched: &WatchedKeys,
@@ -115,10 +113,10 @@ impl StoredSessions<'_> {
         }
     }
 
-    /// Ends the session under a key if it has this value.
+    /// Deletes `key` if it holds `value`.
     ///
     /// # Errors
-    /// As [`Self::atomically`].
+    /// Same as [`Self::atomically`].
     pub async fn remove_if_equal(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
         self.call.caller.need(ApiScope::SessionsRevoke)?;
         let token = token_of(key)?;
@@ -142,7 +140,7 @@ impl StoredSessions<'_> {
         self.call.state().has_versions(read, now)
     }
 
-    /// Returns `false` if a key has changed, so that nothing was written.
+    /// Returns `false` without writing if a key has changed.
     async fn commit(self, watched: &WatchedKeys, mut draft: Draft) -> Result<bool, Problem> {
         if let Some(problem) = draft.refused {
             return Err(problem);
@@ -156,7 +154,8 @@ impl StoredSessions<'_> {
         if !self.has_versions(&read) {
             return Ok(false);
         }
-        // An entry starts one session at most. A competing transaction must find a watched key taken.
+        // A log entry can start only one session. Put watched keys first, so that a competing
+        // transaction sees the conflict.
         draft
             .keys
             .sort_by_key(|key| watched.0.iter().all(|(token, _)| *token != key.token));
@@ -165,7 +164,7 @@ impl StoredSessions<'_> {
         for key in &draft.keys {
             self.add_writes(key, &mut writes, &mut starts).await?;
         }
-        // A revocation could come between the end of the session and its start in a later entry.
+        // If a rename spanned two entries, a revocation between them would miss the session.
         if starts
             .iter()
             .skip(1)
@@ -204,8 +203,8 @@ impl StoredSessions<'_> {
             }
             is_done
         } else {
-            // A member with an earlier release cannot read a transaction. Of two clients that end one
-            // session, still only one succeeds.
+            // Members on an earlier release cannot decode transactions. Even so, if two clients
+            // delete the same session, only one succeeds.
             let first = writes.remove(0);
             let ends = matches!(first, StoredWrite::End(_));
             let is_done = self
@@ -272,7 +271,7 @@ impl StoredSessions<'_> {
         {
             writes.push(StoredWrite::Store(put));
         } else {
-            // A session that another user takes over keeps its lifetime.
+            // The key keeps its TTL when its user changes.
             let kept_ms = key.value().and_then(|it| it.ttl_ms);
             put.lifetime = kept_ms.map_or(put.lifetime, AskedLifetime::Ms);
             starts.push(put);
@@ -280,7 +279,7 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    /// The keys whose saves `apply` is going to drop, which its outcome does not report.
+    /// Predicts which saves `apply` will drop, because its outcome does not report them.
     fn late_saves(self, writes: &[StoredWrite], starts: &[StoreSession]) -> Vec<TokenHash> {
         let (now, state) = (self.call.now(), self.call.state());
         let updates = writes.iter().filter_map(|write| match write {

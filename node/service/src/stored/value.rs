@@ -14,25 +14,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
-/// The attributes that name the browser and the address of a device.
 const DEVICE_ATTRIBUTES: [&str; 2] = ["user_agent", "ip_address"];
 
-/// One large value is read at a time, which bounds the memory.
+/// Bounds memory use by parsing only one large value at a time.
 static LARGE_READINGS: Semaphore = Semaphore::const_new(1);
 
-/// The fields of one application at one moment. Reading takes time, so it holds no lock.
+/// A snapshot of an application's field settings, so that values can be parsed without holding the
+/// state lock.
 #[derive(Clone)]
 pub(super) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user: Arc<[String]>,
-    /// The providers of the application if it has some, and the time.
+    /// The application's identity providers, if any, and the current time.
     providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
 }
 
-/// What a value shows.
 pub(super) struct ReadValue {
     pub(super) found: Inspected,
-    /// The browser and the address as attributes.
+    /// The user agent and IP address, as JSON attributes.
     pub(super) device: Option<String>,
     pub(super) link: Option<Link>,
 }
@@ -48,7 +47,7 @@ impl Service {
         }
     }
 
-    /// Whether a new value of a stored session names a user that the session does not have.
+    /// Whether `value` identifies a different user from the session's.
     pub(crate) fn has_other_user(&self, session: &Session, value: &[u8]) -> Result<bool, Problem> {
         let state = self.cluster.view().read();
         let (reader, data) = (
@@ -99,14 +98,14 @@ impl ValueReader {
         self.own_user_fields().unwrap_or(&self.default_user)
     }
 
-    /// Finds the user and the writer. Refuses a value that is too large for that.
+    /// Identifies the user and the framework. Fails if the value is too large to parse.
     pub(super) fn inspect(&self, key: &[u8], value: &[u8]) -> Result<Inspected, Problem> {
         let found = inspect(key, value, self.user_paths());
         Ok(self.complete(key, value, found)?.found)
     }
 
-    /// Like [`Self::inspect`], with the device and the link. Another thread reads a large value, so that the other
-    /// clients of this thread do not wait.
+    /// Like [`Self::inspect`], but also extracts the device and provider link. Large values are
+    /// parsed on a blocking thread to avoid stalling other clients.
     pub(super) async fn read(&self, key: &[u8], value: &[u8]) -> Result<ReadValue, Problem> {
         if let Some(found) = inspect_quickly(key, value, self.user_paths()) {
             return self.complete(key, value, found);
@@ -137,7 +136,7 @@ impl ValueReader {
         })
     }
 
-    /// The browser and the address as attributes, in canonical JSON; `None` if the value has neither.
+    /// Returns the user agent and IP address as canonical JSON, or `None` if the value has neither.
     fn device(&self, key: &[u8], value: &[u8]) -> Option<String> {
         let fields = self.fields()?;
         let named = DEVICE_ATTRIBUTES
@@ -152,8 +151,8 @@ impl ValueReader {
             .filter(|_| !found.is_empty())
     }
 
-    /// What a session should be by its value; `None` if it is that already. Without the key, paths for a
-    /// prefix of keys find nothing.
+    /// Recomputes a session's record from its value, or returns `None` if it is up to date. If
+    /// `key` is `None`, paths scoped to a key prefix never match.
     pub(super) fn reread(
         &self,
         key: Option<&[u8]>,
@@ -177,8 +176,8 @@ impl ValueReader {
         let user_id = match found.map(|it| it.user) {
             None => known(),
             Some(found) if has_key && self.own_user_fields().is_some() => found,
-            // The defaults of the nodes may differ, so they take no user away. They replace one only
-            // after an operator has removed the application's own fields.
+            // Default paths can differ between nodes, so they never clear a user. They replace a
+            // user only after an operator has removed the application's configured fields.
             Some(found) if has_key && self.version() > 0 => found.or_else(known),
             Some(found) => known().or(found),
         };
@@ -198,7 +197,7 @@ impl ValueReader {
     }
 }
 
-/// Refuses a value that was too large to read. An id that Curfew does not allow makes it unreadable.
+/// Rejects an oversized value, and marks a value with an invalid user ID as unreadable.
 fn check_inspected(mut found: Inspected) -> Result<Inspected, Problem> {
     if found.reading == Reading::TooLarge {
         return Err(Problem::too_large(
@@ -215,7 +214,7 @@ fn check_inspected(mut found: Inspected) -> Result<Inspected, Problem> {
     Ok(found)
 }
 
-/// Whether replacing these attributes loses nothing that an application has set.
+/// Whether the attributes can be replaced without losing application data.
 fn has_only_a_device(attributes: &str) -> bool {
     let members = serde_json::from_str::<BTreeMap<String, String>>(attributes);
     members.is_ok_and(|it| {

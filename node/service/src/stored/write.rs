@@ -20,33 +20,28 @@ use curfew_platform::random;
 use curfew_telemetry::names;
 use curfew_values::{Reading, StoredHash, Writer, has_copy_in_database};
 
-/// Fewer dropped saves under one key are usual after a revocation.
+/// Dropped saves per key before a problem is reported. A few are normal after a revocation.
 const OLD_KEY_WRITES_MIN: u32 = 3;
 
-/// When a value is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
-    /// Always.
     Always,
-    /// Only if the key has no session.
     IfAbsent,
-    /// Only if the key has a session.
     IfPresent,
 }
 
 impl Condition {
-    /// Whether a key with or without a session meets the condition.
     pub fn holds(self, has_session: bool) -> bool {
         self == Self::Always || has_session == (self == Self::IfPresent)
     }
 }
 
 impl StoredSessions<'_> {
-    /// Stores a value under a key. Returns whether the condition held. A late write is dropped, and
-    /// counts as stored: some stores would save the login under a new key instead.
+    /// Stores a value and returns whether the condition was met. A late save is dropped but
+    /// reported as stored, because some frameworks would otherwise save the login under a new key.
     ///
     /// # Errors
-    /// When a limit is reached, no leader answers, or the key belongs to another application.
+    /// If a limit is reached, no leader responds, or the key belongs to another application.
     pub async fn put(
         self,
         key: &[u8],
@@ -62,7 +57,7 @@ impl StoredSessions<'_> {
         self.put_value(key, value, lifetime, condition).await
     }
 
-    /// Like [`Self::put`], also for a hash.
+    /// Like [`Self::put`], but also accepts an encoded hash.
     pub(super) async fn put_value(
         self,
         key: &[u8],
@@ -126,7 +121,7 @@ impl StoredSessions<'_> {
                 is_stored
             }
         };
-        // The key may have become a plain one while this node caught up.
+        // The key may have become a non-session key while this node caught up.
         if !is_stored && self.is_plain(key) {
             return Err(keys_have_changed());
         }
@@ -174,8 +169,8 @@ impl StoredSessions<'_> {
         is_set.unwrap_or_else(|| self.call.caller.gets_new_key_at_login())
     }
 
-    /// Handles a write that needs at most a renewal, and returns whether its condition held. Returns
-    /// `None` for any other write. Leaves the key's current session in `present`.
+    /// Handles a write that needs at most a renewal, and returns whether its condition was met.
+    /// Returns `None` for any other write. Leaves the key's session in `current`.
     async fn put_without_value(
         self,
         present: &mut Option<Present>,
@@ -195,7 +190,7 @@ impl StoredSessions<'_> {
         if !is_needless(present.as_ref()) {
             return Ok(None);
         }
-        // This node may be behind. What it answers without a log entry, it must know for certain.
+        // This node may be behind, so catch up before responding without a log entry.
         self.catch_up().await?;
         *present = self.present(&token)?;
         Ok(match &*present {
@@ -224,7 +219,8 @@ impl StoredSessions<'_> {
             .login_has_ended(token, application, user.as_deref(), now))
     }
 
-    /// The user that a value without one counts for. `apply` decides that again, by its own state.
+    /// Attributes an unreadable value to the key's last user. `apply` repeats this check against
+    /// its own state.
     fn last_user(self, token: &TokenHash, reading: Reading) -> Option<String> {
         let is_unreadable = reading == Reading::Unreadable;
         let login = is_unreadable.then(|| self.call.state().last_login(token, self.application()));
@@ -237,8 +233,8 @@ impl StoredSessions<'_> {
             .value_reader(&self.call.state(), self.application())
     }
 
-    /// Returns the version of the stored value; 0 if it was not stored. Makes the command again if the
-    /// fields of the application have changed meanwhile.
+    /// Returns the value's new version, or 0 if it was not stored. Rebuilds the command if the
+    /// application's fields change concurrently.
     pub(super) async fn store(
         self,
         command: impl AsyncFn() -> Result<StoreSession, Problem>,
@@ -296,7 +292,8 @@ impl StoredSessions<'_> {
             client_id: self.application().to_owned(),
             lifetime,
             data: Blob(value.into()),
-            // Also for a session that has it: that session may end before this write is applied.
+            // Always include the key, because an existing session may end before this write is
+            // applied.
             name: Some(
                 self.call
                     .service
@@ -305,7 +302,8 @@ impl StoredSessions<'_> {
             ),
             condition,
             writer: match found.writer {
-                // The framework of a visitor decides about late writes after a `DEL`.
+                // For anonymous sessions, the framework determines whether a save after `DEL` is
+                // late.
                 _ if has_new_key && (user_id.is_some() || !has_facts) => {
                     SessionWriter::NewKeyAtLogin(())
                 }
@@ -338,7 +336,7 @@ impl StoredSessions<'_> {
     }
 }
 
-/// `apply` refuses a key that another application has taken in the meantime.
+/// Translates the rejection of a key that another application has claimed concurrently.
 pub(super) fn as_other_application(problem: Problem) -> Problem {
     if problem.is_taken() {
         other_application()

@@ -17,15 +17,14 @@ use curfew_state::State;
 use serde::Serialize;
 use serde_json::json;
 
-/// The most revocations in a message. It then stays below 70 KB: Express refuses more than 100 KB.
+/// Keeps each message below 70 KB, because Express rejects bodies over 100 KB.
 const REVOCATIONS_MAX: usize = 50;
 
-/// A secret as the libraries of receivers take it.
+/// Encodes a secret in the Standard Webhooks format.
 pub fn secret_text(secret: &[u8]) -> String {
     format!("whsec_{}", STANDARD.encode(secret))
 }
 
-/// Why a receiver does not have a message.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
     #[error("the request to the URL failed: {0}")]
@@ -40,7 +39,7 @@ pub enum SendError {
     NoHeaders,
 }
 
-/// A revocation as the feed has it, and whose user it names.
+/// A revocation in the feed's format, plus the user's application.
 #[derive(Serialize)]
 struct SentRevocation<'a> {
     #[serde(flatten)]
@@ -49,30 +48,30 @@ struct SentRevocation<'a> {
     application: Option<&'a str>,
 }
 
-/// The application in which the user id of a session holds. The other scopes reach all applications.
+/// Returns the application that a revoked session's user belongs to. Other revocation scopes apply
+/// to all applications.
 fn application_of<'a>(revocation: &Revocation, state: &'a State) -> Option<&'a str> {
     let is_session = matches!(revocation.scope, RevocationScope::Session(_));
     let session = revocation.sessions.first().filter(|_| is_session)?;
     Some(&state.first_application(session.users)?.name)
 }
 
-/// A message. Each attempt has the same id and body, and its own time and signature.
+/// A webhook message. Retries reuse the ID and body, with a new timestamp and signature.
 pub struct OutgoingMessage {
     pub id: String,
     pub body: String,
 }
 
-/// What a receiver gets next.
 #[derive(Clone, Copy)]
 pub enum NextStep {
-    /// The message that it misses messages up to this index.
+    /// A notice that messages up to this index were dropped.
     Gap(LogIndex),
-    /// The messages of the entry with this index.
+    /// The messages for the log entry at this index.
     Entry(LogIndex),
 }
 
 impl OutgoingMessage {
-    /// The next messages for a receiver that has what `sent` says.
+    /// Returns the next messages to send, given the receiver's `progress`.
     #[must_use]
     pub fn next(
         (cluster, now): (ClusterId, Timestamp),
@@ -94,7 +93,6 @@ impl OutgoingMessage {
         ))
     }
 
-    /// The messages of one entry.
     fn revoked(cluster: ClusterId, entry: &RevocationEntry, state: &State) -> Vec<Self> {
         let index = entry.index;
         let message = |(number, part): (usize, &[_])| {
@@ -137,7 +135,7 @@ impl OutgoingMessage {
         Self { id, body }
     }
 
-    /// Makes one attempt.
+    /// Makes a single delivery attempt.
     pub async fn send(self, service: &Service, webhook: &Webhook) -> Result<(), SendError> {
         let (now, owner) = (
             service.cluster.now(),

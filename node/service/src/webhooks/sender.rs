@@ -18,14 +18,15 @@ use tokio::task::JoinHandle;
 
 const LOG_TARGET: &str = "curfew_api::webhooks::sender";
 
-/// How often a node looks whether it must send.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a task commits its cursor, unless it has sent more than one entry can take.
+/// How often a task commits its cursor. It commits sooner if its progress would not fit in one log
+/// entry.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops.
 pub async fn send_while_leading(node: Weak<Service>) {
-    // An operator's change ends the task of a webhook, and with it the wait after a failure.
+    // Tasks are keyed by `changed_at`, so updating a webhook restarts its task and cancels any
+    // backoff.
     let mut tasks = BTreeMap::<LogIndex, JoinHandle<Option<()>>>::new();
     while let Some(node) = node.upgrade() {
         let mut wanted: Vec<_> = node.cluster.view().read().webhooks().cloned().collect();
@@ -56,8 +57,8 @@ fn may_send(service: &Service) -> bool {
         && service.cluster.freshness().fresh
 }
 
-/// The wait after a failure: a quarter of the time that the receiver has failed, from 1 s to 5 minutes.
-/// So a short outage ends soon after the repair. The receiver may ask for more, within that limit.
+/// Returns a quarter of the outage's duration or the receiver's `Retry-After`, whichever is longer,
+/// clamped to between 1 s and 5 minutes. Delivery therefore resumes quickly after a short outage.
 fn retry_pause(failing_ms: u64, error: &SendError) -> Duration {
     let asked_ms = match error {
         SendError::Call(CallError::RetryAfter { seconds, .. }) => seconds.saturating_mul(1_000),
@@ -69,11 +70,10 @@ fn retry_pause(failing_ms: u64, error: &SendError) -> Duration {
 struct WebhookSender {
     service: Arc<Service>,
     webhook: Arc<Webhook>,
-    /// What the receiver has accepted.
     sent: NoteDelivery,
-    /// The ids of the messages that it has accepted of the next entry.
+    /// IDs of the current entry's messages that the receiver has accepted.
     sent_parts: Vec<String>,
-    /// How many of these messages the log does not know of.
+    /// The number of deliveries since the last commit.
     uncommitted: u64,
     next_commit: Deadline,
 }
@@ -94,11 +94,11 @@ impl WebhookSender {
         }
     }
 
-    /// Ends when this node must not send, or a commit fails.
+    /// Runs until this node may no longer send, or a commit fails.
     async fn run(mut self) -> Option<()> {
         let (service, mut failing_since) = (self.service.clone(), None);
         loop {
-            // Listen first, so that no revocation comes between the look and the wait.
+            // Subscribe before checking, so that no revocation is missed.
             let revoked = service.actors.revoked();
             match self.next()? {
                 None => drop(wait::timeout(CHECK_INTERVAL, revoked).await),
@@ -126,7 +126,8 @@ impl WebhookSender {
         }
     }
 
-    /// The next messages if there are some, and what the receiver then has. `None` ends the task.
+    /// Returns the next messages, if any, and the progress after their delivery. An outer `None`
+    /// stops the task.
     #[expect(clippy::option_option, reason = "the outer one is that of `run`")]
     fn next(&mut self) -> Option<Option<(Vec<OutgoingMessage>, NoteDelivery)>> {
         let cluster = may_send(&self.service).then(|| self.service.cluster.cluster_id())??;
@@ -149,7 +150,8 @@ impl WebhookSender {
         }))
     }
 
-    /// Repeats no message that was accepted, or a receiver with a rate limit would never get the last one.
+    /// Skips messages that were already accepted. Otherwise a rate-limited receiver might never get
+    /// the last one.
     async fn send(&mut self, mut messages: Vec<OutgoingMessage>) -> Result<(), SendError> {
         messages.retain(|it| !self.sent_parts.contains(&it.id));
         for message in messages {

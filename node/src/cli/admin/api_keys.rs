@@ -133,7 +133,6 @@ fn list(
     console.print_page(&table, page.next_cursor.as_deref())
 }
 
-/// The scopes of a key, and what it is restricted to.
 fn scopes(key: &ApiKeyShape) -> String {
     let mut text = word(&key.scopes);
     if key.own_sessions {
@@ -152,7 +151,7 @@ fn page(limit: u64, cursor: Option<&str>) -> String {
     format!("{PATH}?limit={limit}{cursor}")
 }
 
-/// Returns the path of the key with this id or name.
+/// Returns the URL path of the key with the given ID or name.
 fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
     if which.parse::<ApiKeyId>().is_ok() {
         return Ok(format!("{PATH}/{which}"));
@@ -173,19 +172,19 @@ fn path_of(client: &NodeClient, which: &str) -> Result<String, CliError> {
     }
 }
 
-/// The destination of a key. It is chosen and opened before the key is created, so that no key gets
-/// lost.
+/// Where to write a new key. The output is opened before the key is created, so that a failure to
+/// open it can't lose the key.
 pub(crate) enum KeyOutput {
     Terminal,
-    /// A program that reads the output, as in `KEY=$(curfew api-keys create ...)`.
+    /// Redirected output, as in `KEY=$(curfew api-keys create ...)`.
     Reader,
     Json,
     File(PathBuf, SecretWriter),
 }
 
 impl KeyOutput {
-    /// Chooses the destination. `create` refuses an existing file, so that no other key is
-    /// overwritten. `rotate` may replace the old key in its file.
+    /// Selects and opens the output. With `create_new`, fails instead of overwriting an existing
+    /// file.
     pub(crate) fn prepare(
         console: &mut Console<'_>,
         out: Option<&Path>,
@@ -222,8 +221,8 @@ impl KeyOutput {
     }
 }
 
-/// Sends the key of the response to its destination. `lost` says what to do if the cluster may have
-/// made a key that has not arrived.
+/// Writes the key in `response` to `output`. Prints `recovery_hint` if the request failed but may
+/// still have created a key.
 fn hand_over(
     console: &mut Console<'_>,
     place: KeyOutput,
@@ -277,7 +276,7 @@ pub(crate) fn save_key(
     })
 }
 
-/// Prints a key that could not be written to its destination. Otherwise the key would be lost.
+/// Prints a key that could not be written to its destination, so that it isn't lost.
 pub(crate) fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Display) -> CliError {
     if console.print(key).is_err() {
         console.note(key);
@@ -287,7 +286,7 @@ pub(crate) fn show_anyway(console: &mut Console<'_>, key: &str, why: &dyn Displa
     ))
 }
 
-/// Describes a new key. `secret` is the secret, or the place where it is.
+/// Describes a new key. `secret` is either the secret itself or its location.
 fn describe_key(key: &ApiKeyShape, secret: Option<String>) -> String {
     show::present([
         ("API key", Some(word(&key.id))),
@@ -300,12 +299,11 @@ fn describe_key(key: &ApiKeyShape, secret: Option<String>) -> String {
     ])
 }
 
-/// How long the command waits for the running node, before it says that the new key is not in force
-/// yet.
+/// How long to wait for the node to apply the new root key.
 const WAIT: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Replaces a lost root API key. It needs write access to the data directory of a node.
+/// Replaces a lost root API key. Requires write access to a node's data directory.
 fn reset_root(console: &mut Console<'_>, serve: &ServeArgs) -> Result<(), CliError> {
     let config = serve.load_local()?;
     reset_root_in(console, &config.node.data_dir, WAIT)
@@ -333,8 +331,8 @@ fn reset_root_in(
     let key_file = std::path::absolute(data_dir)
         .unwrap_or_else(|_| data_dir.to_owned())
         .join(ROOT_KEY_FILE);
-    // Open the file before the request is written, but replace the old key only afterwards. If the
-    // request cannot be written, the file still has the old key.
+    // Open the file now, but write to it only after submitting the request, so that a failed
+    // submission leaves the old key intact.
     let file =
         SecretWriter::create_or_open(&key_file).map_err(|error| fail("the new key", error))?;
     let request = ResetRootRequest::leave(data_dir, tokens::hash_key(key.reveal()))
@@ -408,7 +406,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let key_file = dir.path().join(ROOT_KEY_FILE);
         std::fs::write(&key_file, "the-old-key\n").unwrap();
-        // The request is written to this name first.
+        // Put a directory in the way of the request's temporary file.
         std::fs::create_dir(dir.path().join("reset-root.part")).unwrap();
         assert!(
             reset(dir.path(), Duration::ZERO)

@@ -53,7 +53,7 @@ fn show_one(console: &mut Console<'_>, shown: &ApplicationShown) -> Result<(), C
     Ok(())
 }
 
-/// No application has a name that a URL would read as another path.
+/// Returns an application's URL path, rejecting names that would resolve to a different path.
 fn path_of(name: &str) -> Result<String, CliError> {
     match name {
         "" | "." | ".." => Err(CliError::Refused(format!(
@@ -114,7 +114,7 @@ fn add(
     Ok(())
 }
 
-/// What the operator must know about a new application.
+/// Describes who else can access a new application's users and sessions.
 fn advice(application: &ApplicationShape) -> Vec<String> {
     let (name, mut lines) = (word(&application.name), Vec::new());
     if !application.shares_users_with.is_empty() {

@@ -19,7 +19,6 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::Path;
 
 const PATH: &str = "/admin/v1/audit";
-/// How many entries one request asks for when a command reads many.
 const PAGE: u64 = 1_000;
 
 pub(crate) fn run(console: &mut Console<'_>, args: AuditArgs) -> Result<(), CliError> {
@@ -44,12 +43,10 @@ fn client(target: &TargetArgs) -> Result<NodeClient, CliError> {
 /// hash covers all of them.
 type Entry = Map<String, Value>;
 
-/// Reads the log after an index, one page after the other.
+/// An iterator over pages of the audit log.
 struct AuditPages<'a> {
     client: &'a NodeClient,
-    /// The query of the next request.
     next: Option<String>,
-    /// The part of the query that is the same in all requests.
     more: String,
 }
 
@@ -132,7 +129,7 @@ fn list(
     ))
 }
 
-/// Prints the entries after an index as JSON, one on a line.
+/// Prints the entries after an index as JSON Lines.
 fn export(console: &mut Console<'_>, client: &NodeClient, after: u64) -> Result<(), CliError> {
     let mut next = after;
     for page in AuditPages::after(client, after, PAGE, None) {
@@ -162,8 +159,8 @@ fn link_of(entry: &Entry) -> Result<AuditLink, CliError> {
     })
 }
 
-/// Checks the hash of an entry, and its link to the entry before, if that entry is known. Returns
-/// the new end of the chain.
+/// Verifies an entry's hash and its link to `predecessor`, if known. Returns the new end of the
+/// chain.
 fn append(before: Option<&ChainEnd>, mut entry: Entry) -> Result<ChainEnd, CliError> {
     let AuditLink {
         index,
@@ -182,7 +179,7 @@ fn append(before: Option<&ChainEnd>, mut entry: Entry) -> Result<ChainEnd, CliEr
             "entry {index} was altered: its hash does not match"
         )));
     }
-    // An entry whose hash was calculated again is still found by the entry after it.
+    // This catches a predecessor that was altered and then rehashed.
     match before {
         Some(before) if before.hash != previous => Err(CliError::Refused(format!(
             "entry {} was altered: entry {index} records a different hash for it",
@@ -201,7 +198,7 @@ fn object(entry: Value) -> Result<Entry, CliError> {
     }
 }
 
-/// Checks everything that the cluster has kept, up to the head.
+/// Verifies every entry that the cluster retains.
 fn verify_cluster(
     console: &mut Console<'_>,
     client: &NodeClient,
@@ -260,7 +257,7 @@ fn report_intact(
     }
 }
 
-/// Checks an exported file: its own chain, and then the entries that the cluster still has.
+/// Verifies an exported file's hash chain, then compares it with the cluster's log.
 fn verify_file(
     console: &mut Console<'_>,
     target: &TargetArgs,
@@ -325,8 +322,7 @@ fn read_links(from: impl Read) -> Result<Vec<ChainEnd>, CliError> {
     Ok(links)
 }
 
-/// Compares the entries of a file with those that the cluster still has. Returns what was compared,
-/// or the first difference.
+/// Compares a file's entries with the cluster's log. Returns a summary, or the first difference.
 fn compare(
     client: &NodeClient,
     links: &[ChainEnd],
@@ -384,7 +380,7 @@ mod tests {
     use curfew_model::domain::{AuditEntry, AuditRecord, Timestamp};
     use proptest::prelude::*;
 
-    /// The lines of an export that begins with the entry `first`.
+    /// Builds an export of `count` entries, starting at index `first`.
     fn exported(first: u64, count: u64) -> Vec<String> {
         let (mut lines, mut last) = (Vec::new(), AuditHash::default());
         for index in 1..first + count {
@@ -438,8 +434,7 @@ mod tests {
                 swapped.swap(one, other);
                 prop_assert!(read(&swapped).is_err());
             }
-            // Only the cluster can tell that the first or the last entries of an export are
-            // missing.
+            // A missing first or last entry can't be detected from the file alone.
             if (1..7).contains(&one) {
                 let mut shorter = lines;
                 shorter.remove(one);

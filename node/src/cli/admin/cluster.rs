@@ -17,9 +17,8 @@ use std::time::Duration;
 
 const STATUS: &str = "/admin/v1/cluster";
 const MEMBERS: &str = "/admin/v1/cluster/members";
-/// The pause between two requests of `--watch`.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
-/// Maximum time for a response to `--watch`: a node that hangs must be visible soon.
+/// Kept short so that `--watch` quickly shows when a node hangs.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), CliError> {
@@ -83,7 +82,7 @@ pub(crate) fn run(console: &mut Console<'_>, args: ClusterArgs) -> Result<(), Cl
     if args.target.json {
         return console.print(&changed.text);
     }
-    // The change is done. If the status request fails now, the command still succeeds.
+    // The change has been applied, so don't fail the command if the status request fails.
     if let Ok(status) = client.get(STATUS).and_then(|answer| answer.read()) {
         console.print(&members(&status))?;
     }
@@ -122,8 +121,7 @@ fn watch(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Result<(
 
 const CLEAR_SCREEN: &str = "\x1b[2J";
 
-/// Adds the control sequences that write `text` from the top of the screen, and erase what the last
-/// text leaves there.
+/// Wraps `text` in escape sequences that overwrite the previous screen contents.
 fn over_the_last(text: &str) -> String {
     format!("\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n"))
 }
@@ -138,7 +136,7 @@ fn confirm_removal(console: &mut Console<'_>, node_id: u64, yes: bool) -> Result
     )
 }
 
-/// The text to print, and the findings in it.
+/// Returns the formatted status and its findings.
 fn status(client: &NodeClient, json: bool) -> Result<(String, Vec<Finding>), CliError> {
     let answer = client.get(STATUS)?;
     let status: ClusterShape = answer.read()?;
@@ -175,7 +173,8 @@ fn headline(status: &ClusterShape) -> String {
             format!("node {} at {}{doubt}", leader.node_id, word(&leader.api))
         }
     };
-    // A leader that has lost its majority keeps that role in Raft, but leads nobody.
+    // Omit the role if there is no leader, because a leader that has lost quorum still reports that
+    // role.
     let asked = match status.leader {
         Some(_) => format!("{} ({}, {freshness})", status.node_id, word(&node.role)),
         None => format!("{} ({freshness})", status.node_id),
@@ -203,7 +202,7 @@ fn failure_tolerance(status: &ClusterShape) -> String {
     format!("{tolerance} of {} voters", voters.count())
 }
 
-/// The day on which the first certificate of a member expires.
+/// Returns the earliest expiry date among a member's certificates.
 fn first_expiry(member: &MemberShape) -> Option<String> {
     let certificates = member.certificates.iter().flatten();
     let first = certificates.filter_map(|it| Some(it.expires_at?.0)).min()?;

@@ -10,7 +10,6 @@ use curfew_http::types::{
     FieldsRequest, FieldsShape, KeysShape, MovesShape, PlainKeysShape, StoreReport, shell_word,
 };
 
-/// `application` is the path of the application in the API.
 pub(crate) fn run(
     console: &mut Console<'_>,
     target: &TargetArgs,
@@ -100,7 +99,8 @@ pub(crate) fn run(
     Ok(())
 }
 
-/// Shows what new patterns do to the stored keys, and asks if that changes which of them a logout ends.
+/// Shows how the new patterns reclassify stored keys, and asks for confirmation if that affects
+/// which keys a logout revokes.
 fn confirm_moves(
     console: &mut Console<'_>,
     args: &KeyRuleArgs,
@@ -126,7 +126,7 @@ fn confirm_moves(
     Ok(())
 }
 
-/// The counts of an application, then each warning.
+/// Returns the report's summary line, followed by its warnings.
 pub(crate) fn report_lines(report: &StoreReport) -> Vec<String> {
     let warnings = report.warnings.iter().map(|it| format!("  {}", clean(it)));
     std::iter::once(clean(&report.summary))
@@ -201,7 +201,7 @@ fn names(shape: &FieldsShape) -> String {
     format!("\n{which} in {} of the sessions:\n{table}", shape.sampled)
 }
 
-/// The command that sets the proposed fields, if the application lacks one of them.
+/// Suggests a command that applies the proposed settings, if any are missing.
 fn proposal(application: &str, shape: &FieldsShape) -> Option<String> {
     let proposed = &shape.proposed;
     let proposed = [

@@ -67,7 +67,6 @@ fn settings(console: &mut Console<'_>, client: &NodeClient, json: bool) -> Resul
     ))
 }
 
-/// The bounds and the unit of a setting, as far as it has them.
 fn describe_bounds(setting: &SettingShape) -> String {
     let mut text = match (setting.minimum, setting.maximum) {
         (Some(least), Some(most)) => format!("{least} to {most} {}", word(&setting.unit)),
@@ -99,7 +98,7 @@ fn set(
     Ok(())
 }
 
-/// Runs a dry run of the change. Exit code 1: something would change; 2: the comparison failed.
+/// Previews the change. Exits with status 1 if anything would change, or 2 on error.
 fn diff(
     console: &mut Console<'_>,
     client: &NodeClient,
@@ -198,7 +197,7 @@ fn from_file(console: &mut Console<'_>, file: &Path) -> Result<Map<String, Value
     }
 }
 
-/// Reads the table that [`get`] prints. `None` if the text is something else.
+/// Parses the table that [`get`] prints. Returns `None` for any other format.
 fn from_table(text: &str) -> Option<Map<String, Value>> {
     let rows: Vec<(&str, &str)> = text
         .trim()
@@ -217,12 +216,12 @@ fn from_table(text: &str) -> Option<Map<String, Value>> {
         .then(|| settings().collect())
 }
 
-/// Reads the value of a setting. A value that is not JSON is a string, so `RS256` needs no quotes.
+/// Parses a value as JSON, falling back to a string so that `RS256` needs no quotes.
 fn parse_setting(value: &str) -> Value {
     serde_json::from_str(value).unwrap_or_else(|_| Value::from(value))
 }
 
-/// Explains a JSON error, with a hint for comments and for wrong quotes.
+/// Formats a JSON error, adding a hint if it was caused by a comment or the wrong kind of quotes.
 fn not_json(text: &str, error: &serde_json::Error) -> String {
     let line = text
         .lines()

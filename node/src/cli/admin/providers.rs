@@ -14,7 +14,7 @@ const PATH: &str = "/admin/v1/providers";
 
 pub(crate) fn run(console: &mut Console<'_>, args: ProvidersArgs) -> Result<(), CliError> {
     let ProvidersArgs { target, verb } = args;
-    // The node waits for the provider.
+    // Use the longer timeout, because the node may have to contact the provider.
     let client = NodeClient::for_confirmed(target.admin()?, target.api_key()?);
     let answer = match &verb {
         ProvidersVerb::Add(args) => client.post(PATH, &request(args))?,
@@ -109,7 +109,7 @@ pub(crate) fn attempts(attempts: &AttemptsShape) -> [Fact; 2] {
     ]
 }
 
-/// Paragraphs, or this text if there are none.
+/// Joins paragraphs with blank lines, or returns `fallback` if there are none.
 pub(crate) fn blocks(all: impl Iterator<Item = String>, none: &str) -> String {
     all.reduce(|all, next| format!("{}\n\n{next}", all.trim_end()))
         .unwrap_or(none.to_owned())

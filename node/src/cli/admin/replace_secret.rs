@@ -96,14 +96,14 @@ fn hand_over(console: &mut Console<'_>, args: &ReplaceArgs, key: &Secret) -> Res
     Ok(())
 }
 
-/// After an error: says whether the new root API key may be valid, and removes its file if it is
+/// Reports whether the new root API key may be valid despite the error, and removes its file if
 /// not.
 fn take_back(console: &mut Console<'_>, args: &ReplaceArgs, error: &CliError) {
     if error.may_be_done() {
         return console.note("the replacement may have been applied: run this command again with the new root API key and, if that is rejected, with the old one");
     }
     if let Some(path) = &args.out {
-        // If the removal fails, the file has a key that is not valid.
+        // Ignore errors, because the file only contains an invalid key.
         let _ = std::fs::remove_file(path);
     }
     console.note("the new root API key is not valid; the old one still is");
@@ -152,7 +152,7 @@ fn what_ends(plan: &SecretReplaced) -> String {
     )
 }
 
-/// One line for each cause for which sessions end in spite of `--keep-sessions`.
+/// Explains why some sessions are revoked despite `--keep-sessions`.
 fn why_not_kept(answer: &SecretReplaced) -> String {
     let Some(given_away) = &answer.given_away else {
         return String::new();
@@ -186,7 +186,7 @@ fn list(SecretReplaced { ended, .. }: &SecretReplaced) -> String {
     )
 }
 
-/// The steps that only the operator can do.
+/// Lists the follow-up steps that the operator must perform manually.
 fn what_is_left(answer: &SecretReplaced) -> String {
     let mut steps = Vec::new();
     if answer.ended.cas > 0 {
@@ -225,11 +225,10 @@ fn what_is_left(answer: &SecretReplaced) -> String {
     format!("remaining steps:\n{}", steps.join("\n"))
 }
 
-/// How long a command waits for a node that visits all sessions.
+/// Timeout for requests that scan every session.
 pub(crate) const ALL_SESSIONS_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// The nodes that have a cluster secret other than `secret_id`, each with the ids of those other
-/// secrets.
+/// Lists the nodes that have cluster secrets other than `secret_id`, along with those secrets' IDs.
 pub(crate) fn nodes_with_others(members: &[SecretHolder], secret_id: &str) -> Vec<String> {
     let with_others = members.iter().filter_map(|member| {
         let ids = member.secret_ids.iter().flatten();

@@ -101,7 +101,8 @@ fn create_folder(out: &Path, data_dir: &Path) -> Result<(), CliError> {
     Ok(())
 }
 
-/// An earlier secret may be the only one that opens an older backup, so it is not overwritten.
+/// Saves a secret without overwriting a different one, which may be needed to decrypt older
+/// backups.
 fn save(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     if fs::read(path).map_or(path.exists(), |found| found != bytes) {
         return Err(CliError::Usage(format!(

@@ -23,10 +23,10 @@ const PATH: &str = "/admin/v1/webhooks";
 pub(crate) fn run(console: &mut Console<'_>, args: WebhooksArgs) -> Result<(), CliError> {
     let WebhooksArgs { mut target, verb } = args;
     if matches!(verb, WebhooksVerb::Add { .. }) {
-        // There, `--url` names the receiver. clap gives its value to the global flag too.
+        // For `add`, `--url` is the receiver's URL, but clap also assigns it to the global flag.
         target.url.clear();
     }
-    // The node waits for the receiver of a test.
+    // Use the longer timeout, because `test` waits for the receiver to respond.
     let client = NodeClient::for_confirmed(target.admin()?, target.api_key()?);
     let path = |name: &str, action: &str| format!("{PATH}/{}/{action}", segment(name));
     let post = |name: &str, action| client.post(&path(name, action), &Nothing {});
@@ -118,7 +118,7 @@ fn read_headers(
     headers_in(lines.as_deref(), basic.as_deref()).map_err(|it| CliError::Usage(it.to_owned()))
 }
 
-/// An error repeats no text, because that is secret.
+/// Parses custom headers. Errors never quote the input, because it contains secrets.
 fn headers_in(
     lines: Option<&str>,
     basic: Option<&str>,

@@ -4,7 +4,6 @@
 use clap::{Args as ClapArgs, Subcommand};
 use std::path::PathBuf;
 
-/// The default output files.
 pub(crate) const JSON_FILE: &str = "curfew-bench-revocation.json";
 
 pub(crate) const SVG_FILE: &str = "curfew-bench-revocation.svg";

@@ -8,7 +8,7 @@ use std::ffi::OsString;
 /// Help wraps at the terminal's width, or at this many columns if the terminal is wider.
 const WIDTH_MAX: usize = 100;
 
-/// clap can't group subcommands, so `{before-help}` holds a grouped list in place of its own.
+/// clap can't group subcommands, so we render our own list through `{before-help}`.
 const TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n\
                         {before-help}Options:\n{options}{after-help}";
 
@@ -25,7 +25,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Tools", "bench completions man version"),
 ];
 
-/// A command at any level that has one of these names also accepts the other.
+/// Singular and plural command names that are aliases of each other.
 const NOUNS: &[(&str, &str)] = &[
     ("api-key", "api-keys"),
     ("application", "applications"),

@@ -168,7 +168,6 @@ pub(super) struct ServeArgs {
 }
 
 impl ServeArgs {
-    /// Returns flags that specify only a configuration file.
     pub(super) fn of_file(file: PathBuf) -> Self {
         Self {
             config: Some(file),
@@ -203,7 +202,6 @@ impl ServeArgs {
         })
     }
 
-    /// Loads the local node's configuration.
     pub(super) fn load_local(&self) -> Result<Config, ConfigError> {
         Config::load(&self.of_local_node()?.flags())
     }
@@ -314,7 +312,6 @@ pub(super) struct PlanArgs {
     pub(super) yes: bool,
 }
 
-/// The heading under which `--help` lists the flags of [`TargetArgs`].
 const CONNECTION: &str = "Connection options";
 
 /// The flags that select a node and the credentials to use with it.
@@ -344,7 +341,7 @@ pub(crate) struct TargetArgs {
 }
 
 impl TargetArgs {
-    /// Whether any connection or output flag other than `--config` is set.
+    /// Returns whether any connection or output flag other than `--config` is set.
     pub(super) fn is_named(&self) -> bool {
         !self.url.is_empty()
             || self.admin_url.is_some()
@@ -1448,7 +1445,7 @@ fn seconds(text: &str) -> Result<u64, String> {
         .map_err(str::to_owned)
 }
 
-/// Like [`seconds`], but also accepts zero and the unit `ms`.
+/// Parses a duration into milliseconds. Unlike [`parse_seconds`], also accepts zero and `ms`.
 fn milliseconds(text: &str) -> Result<u64, &'static str> {
     let ms = match text.strip_suffix("ms") {
         Some(number) => number.parse().ok(),

@@ -12,7 +12,7 @@ impl RevocationArgs {
         }
     }
 
-    /// The nodes in the order of the flags; at least one.
+    /// Returns the nodes in command-line order. The list is never empty.
     pub(super) fn nodes(&self) -> Result<Vec<ListenerUrl>, CliError> {
         self.sources().api_by_name("--node", &self.node)
     }

@@ -7,20 +7,19 @@ use svg::{Document, Node as _};
 
 const WIDTH: f64 = 860.0;
 const LEFT: f64 = 70.0;
-/// Wide enough for the label of a mark at the end of the axis.
+/// Leaves space for a percentile label at the end of the axis.
 const RIGHT: f64 = 110.0;
 const TITLE: f64 = 56.0;
 const PANEL: f64 = 246.0;
-/// The title of a panel, and one line of text per mark.
+/// Fits the panel title and one line per percentile label.
 const HEAD: f64 = 68.0;
 const BARS: f64 = 130.0;
 const FOOT: f64 = 24.0;
 /// Bars per power of ten.
 const BARS_PER_DECADE: i32 = 12;
-/// The shortest time on the axis, microseconds; shorter delays count in the first bar.
+/// Latencies below this are counted in the first bar.
 const SHORTEST_US: f64 = 100.0;
 
-/// What one panel shows.
 pub(super) struct Panel<'a> {
     pub(super) title: &'a str,
     /// The unit of the counts, such as "revocations".
@@ -56,7 +55,7 @@ const STYLE: &str = "\
     @media (prefers-color-scheme:dark){.paper{fill:#111827}.bar{fill:#60a5fa}.line{stroke:#6b7280}.mark{stroke:#fca5a5}\
     text{fill:#f3f4f6}.small{fill:#9ca3af}.marked{fill:#fca5a5}}";
 
-/// A logarithmic axis with whole powers of ten, from the shortest time to beyond the longest.
+/// A logarithmic time axis that spans a whole number of decades.
 struct Axis {
     decades: i32,
 }
@@ -76,7 +75,6 @@ impl Axis {
         }
     }
 
-    /// The x coordinate of a time.
     fn x(&self, us: f64) -> f64 {
         let decades = (us.max(SHORTEST_US) / SHORTEST_US).log10();
         LEFT + (WIDTH - LEFT - RIGHT) * (decades / f64::from(self.decades)).min(1.0)
@@ -89,7 +87,7 @@ impl Axis {
         let tallest = bars.iter().copied().max().unwrap_or(0).max(1);
         for (at, count) in (0_i32..).zip(&bars).filter(|(_, count)| **count > 0) {
             let edge = |at: i32| self.x(us_of(f64::from(at) / f64::from(BARS_PER_DECADE)));
-            // A single delay among thousands must stay visible.
+            // Keep bars at least one pixel tall so that outliers stay visible.
             let height = (BARS * float(*count) / float(tallest)).max(1.0);
             let (x, width) = (edge(at) + 0.5, edge(at + 1) - edge(at) - 1.0);
             svg.append(rectangle("bar", [x, floor - height, width, height]));
@@ -134,8 +132,8 @@ impl Axis {
         svg.append(label(0.0, 0.0, "middle", of).set("transform", upright));
     }
 
-    /// Draws the percentiles. Their labels are above the bars and to the right of their lines, the
-    /// longest time lowest, so that no line crosses a label.
+    /// Draws the percentile markers. Each label sits to the right of its line and below the
+    /// previous label, so that no line crosses a label.
     fn marks(&self, svg: &mut Document, floor: f64, summary: Summary) {
         for (row, (name, at_ms)) in (0_u8..).zip([
             ("p50", summary.p50_ms),
@@ -199,8 +197,7 @@ mod tests {
     fn chart_is_complete() {
         let delays: Delays = [0, 90, 1_500, 9_000, 9_100, 250_000].into_iter().collect();
         let svg = drawn(&delays);
-        // In each panel: one bar each for the two shortest, 1.5 ms, 9 ms and 250 ms; plus the
-        // background.
+        // One background, plus four bars per panel: 0.1 ms, 1.5 ms, 9 ms, and 250 ms.
         assert_eq!(svg.matches("<rect").count(), 1 + 2 * 4);
         for words in [
             "1000 ms",
@@ -215,7 +212,6 @@ mod tests {
         assert!(!svg.contains("NaN") && !svg.contains("inf"));
     }
 
-    /// Returns the numeric attribute `name` of an element.
     fn number(element: &str, name: &str) -> f64 {
         let value = element
             .split_once(&format!(" {name}=\""))
@@ -227,7 +223,7 @@ mod tests {
 
     #[test]
     fn labels_are_not_cut_off_or_crossed() {
-        /// The approximate width of the longest label, whether next to a mark or below the axis.
+        /// The approximate width of the longest label.
         const WORDS: f64 = 100.0;
         for delays in [
             [1_500, 9_000, 9_100],

@@ -15,24 +15,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The route that ends a session.
 const REVOKE: &str = "/v1/sessions/revoke";
-/// Maximum time until all verifiers have accepted the JWT.
+/// How long to wait for all verifiers to accept a round's JWT.
 const ARM_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Pause between the verifiers' first check of the JWT and its revocation, milliseconds. The
-/// signature checks delay the processing of the streams, and that delay must not count.
+/// Delay between verifying a JWT and revoking it, so that the initial signature checks don't
+/// inflate the measured latency.
 const SETTLE_MS: u64 = 100;
 /// Number of rounds at the start that are not measured.
 const WARM_UP_ROUNDS: usize = 3;
-/// Number of sessions that are started together.
 const BATCH: usize = 25;
-/// Maximum age of a prepared session, milliseconds: its JWT must still be valid in its round.
+/// Unused sessions are replaced at this age, before their JWTs can expire.
 const READY_MS: u64 = 30_000;
-/// Time after `max_staleness` until a verifier that still accepts the JWT counts as a failure,
-/// milliseconds.
+/// Grace period beyond `max_staleness` before accepting a revoked JWT counts as a failure.
 const GRACE_MS: u64 = 1_000;
 
-/// What every round needs.
 pub(super) struct Driver<'a, S> {
     pub(super) clock: Clock,
     pub(super) client: NodeClient,
@@ -40,13 +36,11 @@ pub(super) struct Driver<'a, S> {
     pub(super) subjects: &'a [Arc<S>],
     /// Announces the next round to the verifiers.
     pub(super) rounds: &'a watch::Sender<Option<Arc<BenchRound>>>,
-    /// The cluster's `max_staleness`, in milliseconds.
     pub(super) max_staleness_ms: u64,
 }
 
 impl<S: Subject> Driver<'_, S> {
-    /// Revokes `rate` sessions per second for `seconds`; fewer if a round takes longer than its
-    /// share.
+    /// Revokes up to `rate` sessions per second for `seconds`. Slow rounds reduce the rate.
     ///
     /// # Errors
     /// A session could not be started or revoked.
@@ -78,7 +72,6 @@ impl<S: Subject> Driver<'_, S> {
         Ok(measured)
     }
 
-    /// Waits until `due`; returns at once if that time has passed.
     fn wait_until(&self, due: BootTime) {
         let early_us = due.us_since(self.clock.boot());
         if early_us > 0 {
@@ -86,8 +79,8 @@ impl<S: Subject> Driver<'_, S> {
         }
     }
 
-    /// Waits until every verifier has accepted the JWT and [`SETTLE_MS`] have passed, then revokes
-    /// the session at `due` or later.
+    /// Waits for every verifier to accept the JWT, then revokes the session no earlier than
+    /// `revoke_at` and records the results.
     fn round(
         &self,
         session: &BenchSession,
@@ -113,7 +106,7 @@ impl<S: Subject> Driver<'_, S> {
                 session.id
             )));
         }
-        // A verifier that has not applied the revocation by then is asked anyway.
+        // On timeout, the remaining verifiers are queried directly below.
         let _ = wait::receive(
             &gates.heard,
             Duration::from_millis(self.max_staleness_ms + GRACE_MS),
@@ -133,15 +126,15 @@ impl<S: Subject> Driver<'_, S> {
     }
 }
 
-/// Ends sessions that are not needed. Sessions that cannot be ended now expire by themselves.
+/// Revokes leftover sessions. Errors are ignored, because the sessions expire anyway.
 pub(super) fn end_all(client: &NodeClient, left: &[BenchSession]) {
     for session in left {
         let _ = client.post(REVOKE, &session.revocation());
     }
 }
 
-/// Returns a random time between half and one and a half of `us`. With equal intervals the rounds
-/// would stay in step with the heartbeats of the nodes, and coincide with them always or never.
+/// Applies up to 50% of jitter in either direction, so that rounds don't synchronize with the
+/// nodes' heartbeats.
 fn jittered_us(us: u64) -> u64 {
     us / 2 + u64::from_ne_bytes(random::bytes()) % us.max(1)
 }

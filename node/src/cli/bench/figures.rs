@@ -1,23 +1,21 @@
-//! A histogram of delays: percentiles in bounded memory.
+//! A latency histogram that computes percentiles in bounded memory.
 
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// How many leading bits of a delay count. A reported percentile is too large by at most 1/64.
+/// With this precision, percentiles are overestimated by at most 1/64.
 const KEPT_BITS: u32 = 7;
-/// Longer delays count as this one, microseconds (over an hour).
+/// Larger samples are clamped to this value (about 71 minutes).
 const LARGEST_US: u64 = (1 << 32) - 1;
 
-/// A histogram of delays.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Delays {
-    /// The number of delays in each range, by its first delay.
+    /// Sample counts, keyed by each bucket's lower bound.
     counts: BTreeMap<u64, u64>,
     count: u64,
     max_us: u64,
 }
 
-/// The reported percentiles, milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub(super) struct Summary {
     pub(super) p50_ms: f64,
@@ -25,11 +23,10 @@ pub(super) struct Summary {
     pub(super) max_ms: f64,
 }
 
-/// The number of delays in one range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DelayRange {
     pub(super) from_us: u64,
-    /// The end of the range, exclusive.
+    /// Exclusive upper bound.
     pub(super) to_us: u64,
     pub(super) count: u64,
 }
@@ -45,8 +42,8 @@ impl Delays {
         self.count
     }
 
-    /// The delay that `percent` of all delays do not exceed (nearest rank), rounded up to the end
-    /// of its bucket; 0 without any delays.
+    /// Returns the nearest-rank percentile, rounded up to the end of its bucket, or 0 if there are
+    /// no samples.
     pub(super) fn percentile_us(&self, percent: u64) -> u64 {
         let rank = (self.count * percent).div_ceil(100).max(1);
         let mut seen = 0;
@@ -65,7 +62,7 @@ impl Delays {
         }
     }
 
-    /// The buckets with at least one delay, in order.
+    /// Returns the non-empty buckets in ascending order.
     pub(super) fn buckets(&self) -> impl Iterator<Item = DelayRange> + '_ {
         self.counts.iter().map(|(from, count)| DelayRange {
             from_us: *from,
@@ -83,7 +80,6 @@ impl FromIterator<u64> for Delays {
     }
 }
 
-/// Converts microseconds to milliseconds.
 #[expect(
     clippy::cast_precision_loss,
     reason = "delays of one run are far below 2^52 microseconds"
@@ -92,7 +88,7 @@ pub(super) fn ms(us: u64) -> f64 {
     us as f64 / 1_000.0
 }
 
-/// The first delay of the range with this delay, and the first after it.
+/// Returns the half-open range of the bucket that contains `us`.
 fn range(us: u64) -> (u64, u64) {
     let dropped_bits = (us.checked_ilog2().unwrap_or(0) + 1).saturating_sub(KEPT_BITS);
     let first = us >> dropped_bits << dropped_bits;

@@ -1,4 +1,4 @@
-//! The measured verifiers: instances of the verifier library, all on one runtime in this process.
+//! Runs the verifiers under test on a shared runtime in this process.
 
 use super::limits;
 use super::round::{BenchRound, attend};
@@ -18,13 +18,10 @@ use tokio::sync::watch;
 
 /// Number of JWTs that each verifier caches: enough for the current round and a few before it.
 const SEEN_MAX: usize = 16;
-/// Interval between two checks whether all verifiers are ready.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Time without progress until the nodes are asked for the reason, milliseconds.
+/// If no verifier becomes ready for this long, probe the nodes to find the cause.
 const STUCK_MS: u64 = 3_000;
-/// Basis of the maximum time until all verifiers are ready, milliseconds.
 const READY_MS: u64 = 20_000;
-/// Added to [`READY_MS`] for each verifier, milliseconds.
 const READY_MS_EACH: u64 = 10;
 
 pub(super) struct Linked(Verifier);
@@ -54,12 +51,12 @@ fn verdict(refused: &Refused) -> JwtVerdict {
     }
 }
 
-/// Many verifiers that follow the feed and take part in the rounds.
+/// The verifiers that take part in the benchmark.
 pub(super) struct VerifierCrowd {
     subjects: Vec<Arc<Linked>>,
     rounds: watch::Sender<Option<Arc<BenchRound>>>,
     lost: Arc<AtomicU64>,
-    // Keep this field last: dropping the runtime stops the tasks of the verifiers.
+    // Keep this field last: dropping the runtime stops the verifiers' tasks.
     runtime: Runtime,
 }
 
@@ -67,8 +64,7 @@ impl VerifierCrowd {
     /// Starts `count` verifiers, and waits until each is fresh and has the signing keys.
     ///
     /// # Errors
-    /// A verifier could not be created, or not all became ready. The error includes a node's
-    /// refusal, if there is one.
+    /// Fails if a verifier can't be created or doesn't become ready in time.
     pub(super) fn connect(
         nodes: &[ListenerUrl],
         api_key: &str,
@@ -179,7 +175,6 @@ impl VerifierCrowd {
         &self.rounds
     }
 
-    /// Number of streams lost so far.
     pub(super) fn lost_streams(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
     }
@@ -188,7 +183,7 @@ impl VerifierCrowd {
 /// Requests a stream from each node, to find out why verifiers cannot connect.
 ///
 /// # Errors
-/// The first refusal, with the setting that raises the limit.
+/// Returns the first rejection, with a hint if a configurable limit caused it.
 fn ask_why(nodes: &[ListenerUrl], api_key: &str) -> Result<(), CliError> {
     for node in nodes {
         if let Err(refused) =

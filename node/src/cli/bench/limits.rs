@@ -1,4 +1,4 @@
-//! The limits on the number of connections, and how to raise them.
+//! Checks connection limits and explains how to raise them.
 
 use crate::cli::error::CliError;
 use curfew_service::error::Kind;
@@ -6,7 +6,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Each verifier has a feed stream, and a connection for its other requests.
 const DESCRIPTORS_PER_VERIFIER: u64 = 2;
-/// File descriptors for everything else.
+/// Reserved for everything except the benchmark's connections.
 const DESCRIPTORS_BESIDE: u64 = 128;
 
 /// Raises the soft limit of file descriptors to the hard limit.
@@ -38,7 +38,7 @@ fn check_limit(needed: u64, limit: Option<u64>) -> Result<(), CliError> {
     }
 }
 
-/// Returns the node setting that raises the limit named in a refusal.
+/// Suggests which node setting to raise, if `error` was caused by a stream limit.
 pub(super) fn advice(refused: &CliError) -> Option<String> {
     let lifts = |setting: &str| {
         format!(

@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Maximum number of parallel requests.
 pub(super) const LOADERS: u32 = 256;
 
 /// Starts sessions until it is dropped.
@@ -33,7 +32,6 @@ struct LoadTurns {
     failed: AtomicU64,
 }
 
-/// The result of the load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub(super) struct Loaded {
     pub(super) wanted_per_second: u64,
@@ -42,10 +40,10 @@ pub(super) struct Loaded {
 }
 
 impl Load {
-    /// Starts the load; `None` if `per_second` is 0.
+    /// Returns `None` if `per_second` is 0.
     ///
     /// # Errors
-    /// The operating system refuses a thread.
+    /// If the thread cannot be spawned.
     pub(super) fn begin(
         supply: Supply,
         per_second: u32,
@@ -70,8 +68,8 @@ impl Load {
         let thread = std::thread::Builder::new()
             .name("load".to_owned())
             .spawn(move || {
-                // A client has a runtime for its blocking requests, which must not be dropped in
-                // another runtime.
+                // Create the clients here, because each owns a runtime that must not be dropped
+                // inside another runtime.
                 let clients = own.supply.clients();
                 runtime.block_on(own.run(&clients));
             });
@@ -81,7 +79,6 @@ impl Load {
         }))
     }
 
-    /// The result so far.
     pub(super) fn so_far(&self) -> Loaded {
         let turns = &self.turns;
         let count = |of: &AtomicU64| of.load(Ordering::Relaxed);
@@ -95,8 +92,8 @@ impl Load {
 }
 
 impl LoadTurns {
-    /// Starts one session per turn. Each turn has a due time; a late turn begins as soon as fewer
-    /// than [`LOADERS`] requests are in progress.
+    /// Starts sessions on a fixed schedule. An overdue request is sent as soon as fewer than
+    /// [`IN_FLIGHT_MAX`] are in flight.
     async fn run(&self, clients: &[NodeClient]) {
         let mut running = FuturesUnordered::new();
         for (turn, client) in (0_u64..).zip(clients.iter().cycle()) {

@@ -1,31 +1,27 @@
-//! The results of the rounds.
+//! Collects latencies and failures across benchmark rounds.
 
 use super::figures::Delays;
 use super::subject::JwtVerdict;
 use curfew_platform::clock::BootTime;
 use serde::Serialize;
 
-/// Failures up to this number are listed; all are counted.
+/// Further failures are counted but not listed.
 const FAILURES_TOLD_MAX: usize = 20;
 
-/// The times of one revocation request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moments {
-    /// Just before the request was sent.
     pub(super) sent: BootTime,
-    /// When its response had arrived.
     pub(super) acknowledged: BootTime,
 }
 
 /// The result of one verifier in one round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum VerifierOutcome {
-    /// The verifier refused the JWT at this time.
+    /// The verifier rejected the JWT at this time.
     Refused(BootTime),
-    /// The verifier was stale; it refuses every JWT until it is fresh again.
+    /// The verifier was stale, so it rejected every JWT.
     Stale,
-    /// The verifier gave no usable verdict, for a reason that has nothing to do with the
-    /// revocation.
+    /// Verification failed for a reason unrelated to the revocation.
     Otherwise(String),
     /// The verifier accepted the JWT after it had applied the revocation, or after the time limit.
     /// This must never happen.
@@ -43,39 +39,36 @@ impl From<(JwtVerdict, BootTime)> for VerifierOutcome {
     }
 }
 
-/// The times of one measured round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct RoundTimes {
-    /// From sending the request to its response, microseconds.
+    /// The latency of the revocation request.
     pub(super) acknowledged_us: u64,
-    /// From the response to the refusal by the last verifier, microseconds; 0 if all refused before
-    /// the response arrived.
+    /// The time from the response to the last verifier's rejection, or 0 if all rejections came
+    /// first.
     pub(super) last_refused_us: u64,
 }
 
-/// The results of all rounds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Measurements {
     pub(super) rounds: Vec<RoundTimes>,
     pub(super) acknowledgement: Delays,
-    /// From the acknowledgement to the refusal by the last verifier.
+    /// From the acknowledgment to the last verifier's rejection.
     pub(super) last: Delays,
-    /// From sending the request to the refusal by the last verifier.
+    /// From sending the request to the last verifier's rejection.
     pub(super) last_since_sent: Delays,
-    /// From the acknowledgement to the refusal by each verifier.
+    /// From the acknowledgment to each verifier's rejection.
     pub(super) each: Delays,
     /// How often a verifier was stale.
     pub(super) stale: u64,
-    /// How often a verifier gave no usable verdict.
     pub(super) unasked: u64,
     /// How often a verifier accepted a revoked JWT.
     pub(super) accepted: u64,
-    /// The first failures, as text.
+    /// Descriptions of the first few failures.
     pub(super) reported: Vec<String>,
 }
 
 impl Measurements {
-    /// Adds a round, with one outcome per verifier in the order of the verifiers.
+    /// Records a round, given one outcome per verifier in index order.
     pub(super) fn note(
         &mut self,
         moments: Moments,
@@ -105,7 +98,7 @@ impl Measurements {
         }
         let acknowledged_us = moments.acknowledged.us_since(moments.sent);
         self.acknowledgement.note(acknowledged_us);
-        // If any verifier did not refuse, the last refusal is unknown.
+        // The time of the last rejection is known only if every verifier rejected the JWT.
         let Some(last) = last.filter(|_| all) else {
             return;
         };
@@ -118,8 +111,7 @@ impl Measurements {
         });
     }
 
-    /// Drops the measured times but keeps the failures. The first rounds only warm up caches and
-    /// connections.
+    /// Discards the latencies of the warm-up rounds but keeps their failures.
     pub(super) fn warmed_up(self) -> Self {
         let Self {
             stale,

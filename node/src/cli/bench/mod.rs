@@ -51,7 +51,7 @@ fn revocation(console: &mut Console<'_>, args: &RevocationArgs) -> Result<(), Cl
         args.subscribers,
         args.stalled + args.load.min(load::LOADERS) * u32::try_from(nodes.len()).unwrap_or(1),
     )?;
-    // Open the files first, so that no measurement is lost because a file cannot be written.
+    // Open the output files first, so that an unwritable path fails before the benchmark runs.
     let (json, svg) = (create(&args.json)?, create(&args.svg)?);
     let (clock, supply) = (Clock::system(), Supply::new(&nodes, &api_key));
     let client = NodeClient::new(first(&nodes)?.clone(), api_key.clone());
@@ -119,7 +119,7 @@ fn first(nodes: &[ListenerUrl]) -> Result<&ListenerUrl, CliError> {
         .ok_or_else(|| CliError::Usage("--node does not specify a node".to_owned()))
 }
 
-/// Opens a file for writing. Its old content stays until the new content is ready.
+/// Opens a file without truncating it, so that a failed run keeps the previous results.
 fn create(path: &Path) -> Result<File, CliError> {
     let file = File::options()
         .write(true)
@@ -136,11 +136,10 @@ fn keep(mut file: File, path: &Path, text: &str) -> Result<(), CliError> {
     kept.map_err(|error| CliError::Failed(format!("{}: {error}", path.display())))
 }
 
-/// The properties of a node's feed.
 struct Feed {
     max_staleness_ms: u64,
-    /// The position before the oldest retained revocation. A stream from here has much to send,
-    /// which a stalled subscriber leaves unread.
+    /// The position before the oldest retained revocation. Stalled streams start here to build the
+    /// largest backlog.
     oldest: String,
 }
 

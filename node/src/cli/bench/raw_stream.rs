@@ -1,4 +1,4 @@
-//! Feed streams over plain TCP, for subscribers that do not read.
+//! Simulates stalled subscribers with feed streams that are never read.
 
 use crate::cli::client::http::refusal;
 use crate::cli::client::target::ListenerUrl;
@@ -8,23 +8,20 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
-/// Maximum time for a response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
-/// Size of the receive buffer, bytes; the kernel doubles it, and uses a few thousand at least.
+/// The kernel doubles this size and enforces a minimum of a few kilobytes.
 const UNREAD_BYTES: usize = 2_048;
-/// The largest response that is read, bytes.
 const ANSWER_BYTES_MAX: usize = 8_192;
 
 /// An open stream that is never read.
 pub(super) struct RawStream {
-    /// Dropping it closes the connection.
     _open: TcpStream,
 }
 
 /// Opens a stream, and reads only the start of its status line.
 ///
 /// # Errors
-/// The node cannot be reached or refuses the stream; then the error repeats the node's message.
+/// If the node is unreachable or rejects the request.
 pub(super) fn open(node: &ListenerUrl, api_key: &str, after: &str) -> Result<RawStream, CliError> {
     let failed =
         |error: io::Error| CliError::Failed(format!("{} cannot be reached: {error}", node.url));
@@ -87,7 +84,7 @@ fn status(stream: &mut TcpStream) -> io::Result<u16> {
         .ok_or_else(no_answer)
 }
 
-/// Reads the body of an error response, as much as arrives.
+/// Reads the body of an error response on a best-effort basis.
 fn body(stream: &mut TcpStream) -> String {
     let (mut bytes, mut part) = (Vec::new(), [0; 1_024]);
     while bytes.len() < ANSWER_BYTES_MAX && !bytes.ends_with(b"}") {

@@ -8,13 +8,11 @@ use crate::cli::args::bench_args::RevocationArgs;
 use crate::cli::terminal::show;
 use serde_json::{Value, json};
 
-/// The titles of the measured times.
 const LAST: &str = "acknowledged -> rejected by the last verifier";
 const SINCE_SENT: &str = "request sent -> rejected by the last verifier";
 const EACH: &str = "acknowledged -> rejected by each verifier";
 const ACKNOWLEDGEMENT: &str = "request sent -> acknowledged";
 
-/// The data of the report.
 pub(super) struct RevocationReport<'a> {
     pub(super) args: &'a RevocationArgs,
     pub(super) nodes: usize,
@@ -22,12 +20,11 @@ pub(super) struct RevocationReport<'a> {
     /// Streams that were lost during the measurement.
     pub(super) lost_streams: u64,
     pub(super) load: Option<Loaded>,
-    /// The cluster's `max_staleness`, in milliseconds.
     pub(super) max_staleness_ms: u64,
 }
 
 impl RevocationReport<'_> {
-    /// One sentence on what was measured.
+    /// Summarizes the benchmark's setup in one line.
     fn heading(&self) -> String {
         let Self { args, nodes, .. } = self;
         let load = self.load.map_or_else(String::new, |load| {
@@ -63,8 +60,8 @@ impl RevocationReport<'_> {
         )
     }
 
-    /// Whether every verifier gave a usable verdict in every round. Rounds without one are not
-    /// counted, and may have been the slowest: then the result looks better than it was.
+    /// Whether every verifier gave a usable verdict in every round. Other rounds are excluded,
+    /// which skews the result because they may have been the slowest.
     fn is_valid(&self) -> bool {
         let Measurements {
             stale,
@@ -85,7 +82,7 @@ impl RevocationReport<'_> {
         ]
     }
 
-    /// Formats the times as a table, followed by a line on failures.
+    /// Formats the latencies as a table, followed by the failure counts.
     pub(super) fn table(&self) -> String {
         let mut table = show::table(&["", "p50", "p99", "max"]);
         for (what, delays) in self.rows() {

@@ -1,4 +1,4 @@
-//! One round: one revocation, and the verdict of each verifier.
+//! A benchmark round, which revokes one session and collects each verifier's verdict.
 
 use super::subject::{JwtVerdict, SessionEnd, Subject};
 use curfew_platform::clock::{BootTime, Clock};
@@ -7,7 +7,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
-/// A verifier's verdict after it applied the revocation, and the time of the verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TimedVerdict {
     pub(super) at: BootTime,
@@ -20,12 +19,12 @@ pub(super) struct BenchRound {
     clock: Clock,
     armed: Latch,
     heard: Latch,
-    /// The verdicts, by index of the verifier.
+    /// Indexed by verifier.
     said: Vec<OnceLock<TimedVerdict>>,
 }
 
-/// Opens when all verifiers have arrived. Only the last one wakes the driver: a thousand wake-ups
-/// would disturb the measurement.
+/// A countdown latch. Only the last verifier wakes the driver, because a thousand wakeups would
+/// disturb the measurement.
 struct Latch {
     left: AtomicUsize,
     open: SyncSender<()>,
@@ -53,9 +52,9 @@ impl Latch {
 
 /// The events that the driver waits for.
 pub(super) struct Gates {
-    /// Every verifier has accepted the JWT and watches the session, or has given another verdict.
+    /// Every verifier is watching the session or has already given a verdict.
     pub(super) armed: Receiver<()>,
-    /// Every verifier has given its verdict after it applied the revocation.
+    /// Every verifier has given a verdict.
     pub(super) heard: Receiver<()>,
 }
 
@@ -79,7 +78,7 @@ impl BenchRound {
         )
     }
 
-    /// The verdict of a verifier; `None` until it has applied the revocation.
+    /// Returns `None` until the verifier has applied the revocation.
     pub(super) fn said(&self, verifier: usize) -> Option<&TimedVerdict> {
         self.said[verifier].get()
     }
@@ -109,7 +108,7 @@ impl BenchRound {
     }
 }
 
-/// A refusal before the revocation was not caused by it.
+/// Treats a rejection that precedes the revocation as an error.
 fn too_early(verdict: JwtVerdict) -> JwtVerdict {
     if verdict == JwtVerdict::Refuses {
         JwtVerdict::Otherwise("rejected the JWT before the session was revoked".to_owned())
@@ -118,7 +117,7 @@ fn too_early(verdict: JwtVerdict) -> JwtVerdict {
     }
 }
 
-/// Takes part in every round for one verifier, until the driver drops the channel.
+/// Runs one verifier through every round, until the driver drops the channel.
 pub(super) async fn attend(
     verifier: usize,
     subject: Arc<impl Subject>,

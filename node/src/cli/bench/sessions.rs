@@ -12,12 +12,9 @@ use serde_json::Value;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// The route that starts a session.
 pub(super) const START: &str = "/v1/sessions";
-/// Number of parallel requests while a batch is started.
 const STARTERS: usize = 8;
-/// Lifetime of a session, seconds. Every policy allows this minimum, so an interrupted run leaves
-/// nothing behind for long.
+/// The minimum TTL, which every policy allows. Sessions left by an interrupted run expire quickly.
 const TTL_SECONDS: u64 = 60;
 
 /// A session that will be revoked.
@@ -27,7 +24,6 @@ pub(super) struct BenchSession {
     pub(super) jwt: String,
 }
 
-/// The issuer and audience of the JWTs; a verifier needs them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JwtTerms {
     pub(super) issuer: String,
@@ -35,7 +31,6 @@ pub(super) struct JwtTerms {
 }
 
 impl BenchSession {
-    /// The request that ends the session.
     pub(super) fn revocation(&self) -> RevokeRequest {
         RevokeRequest {
             session_id: Some(self.id.clone()),
@@ -47,7 +42,7 @@ impl BenchSession {
     /// Reads the issuer and audience from the JWT.
     ///
     /// # Errors
-    /// The JWT has no issuer or no audience.
+    /// If either claim is missing.
     pub(super) fn terms(&self) -> Result<JwtTerms, CliError> {
         #[derive(Deserialize)]
         struct BenchClaims {
@@ -66,7 +61,7 @@ impl BenchSession {
     }
 }
 
-/// Starts sessions in batches, each for another user.
+/// Starts sessions, each for a different user.
 pub(super) struct Supply {
     nodes: Vec<ListenerUrl>,
     api_key: String,
@@ -92,12 +87,11 @@ impl Supply {
         )
     }
 
-    /// One client for each node.
+    /// Creates one client per node.
     pub(super) fn clients(&self) -> Vec<NodeClient> {
         (0..self.nodes.len()).map(|nth| self.client(nth)).collect()
     }
 
-    /// The body of the next request to start a session.
     pub(super) fn next_start(&self) -> StartRequest {
         let nth = self.started.fetch_add(1, Ordering::Relaxed);
         StartRequest {
@@ -119,7 +113,7 @@ impl Supply {
     /// Starts `count` sessions.
     ///
     /// # Errors
-    /// The first start that failed.
+    /// If any session fails to start.
     pub(super) fn batch(&self, count: usize) -> Result<Vec<BenchSession>, CliError> {
         let sessions = Mutex::new(Vec::with_capacity(count));
         let left = AtomicU64::new(count as u64);

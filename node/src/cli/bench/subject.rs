@@ -1,29 +1,26 @@
-//! The interface to a verifier that is measured.
+//! The benchmark's interface to a verifier.
 
 use std::future::Future;
 use std::pin::Pin;
 
-/// A verifier's verdict on a JWT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum JwtVerdict {
-    /// The JWT is accepted.
     Accepts,
-    /// The JWT is refused because its session has ended.
+    /// The JWT was rejected because its session has ended.
     Refuses,
     /// The verifier cannot decide, because its data is too old.
     Stale,
-    /// The JWT is refused for another reason.
+    /// The JWT was rejected for another reason.
     Otherwise(String),
 }
 
-/// Completes when a verifier has applied the end of a session.
+/// Completes when a verifier learns that the session has ended.
 pub(super) type SessionEnd = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub(super) trait Subject: Send + Sync + 'static {
-    /// Verifies the JWT now.
     fn verdict(&self, jwt: &str) -> JwtVerdict;
 
-    /// Verifies the JWT; returns a future that completes when its session has ended.
+    /// Verifies the JWT and returns a future that completes when its session ends.
     ///
     /// # Errors
     /// The verdict, if the verifier does not accept the JWT.

@@ -20,21 +20,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 
-/// Maximum time for a response; the server itself gives up after 10 s.
+/// Longer than the server's own 10 s timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum time for a response with `confirm=everywhere`; the server may wait for `max_staleness`,
-/// which is at most 60 s.
+/// With `confirm=everywhere`, the server may wait for `max_staleness`, which is at most 60 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(80);
-/// Maximum time without a byte of a download; the server may need 10 minutes to begin it.
+/// The server may take up to 10 minutes to start sending a download.
 const DOWNLOAD_SILENCE_MAX: Duration = Duration::from_secs(660);
-/// Maximum time to connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The largest response body that is read, bytes.
 const ANSWER_MAX_BYTES: usize = 64 * 1024 * 1024;
-/// The same for a server that may be no node.
+/// A lower limit for servers that may not be Curfew nodes.
 const EXAMINED_MAX_BYTES: usize = 4 * 1024 * 1024;
 
-/// Why a server has sent no response.
 pub(crate) enum NoResponse {
     Tls(TlsFault),
     TimedOut,
@@ -51,20 +47,19 @@ impl NoResponse {
     }
 }
 
-/// A client for one listener. Its requests block the caller.
+/// A blocking client for one listener.
 pub(crate) struct NodeClient {
-    /// The client, or why there is none, for example because the system has no CA.
+    /// Building the client can fail, for example if the system has no CA certificates.
     client: reqwest::Result<reqwest::Client>,
     runtime: Arc<Runtime>,
     server: ListenerUrl,
     api_key: Option<String>,
 }
 
-/// The body of a response, as it arrives.
+/// A streaming response body.
 pub(crate) struct ResponseBody {
     runtime: Arc<Runtime>,
     response: Response,
-    /// What has arrived but was not read yet.
     unread: Bytes,
 }
 
@@ -75,7 +70,6 @@ pub(crate) struct NodeAnswer {
 }
 
 impl NodeAnswer {
-    /// Reads the body as the type of its route.
     pub(crate) fn read<T: DeserializeOwned>(&self) -> Result<T, CliError> {
         read_json(&self.text)
     }
@@ -91,27 +85,25 @@ impl NodeClient {
         Self::within(CONFIRM_TIMEOUT, server, api_key)
     }
 
-    /// Creates a client for a download of any length. Only a silent server ends it.
+    /// Creates a client that times out only if the download stalls.
     pub(crate) fn for_download(server: ListenerUrl, api_key: String) -> Self {
         Self::until_silent(DOWNLOAD_SILENCE_MAX, server, api_key)
     }
 
-    /// Creates a client for responses of any length, each of which may pause for this time.
     pub(crate) fn until_silent(time: Duration, server: ListenerUrl, api_key: String) -> Self {
         Self::build(server, Some(api_key), |client| client.read_timeout(time))
     }
 
-    /// Creates a client with the given timeout for each response.
     pub(crate) fn within(time: Duration, server: ListenerUrl, api_key: String) -> Self {
         Self::build(server, Some(api_key), |client| client.timeout(time))
     }
 
-    /// Like [`Self::within`], for routes that need no API key.
+    /// Like [`Self::with_timeout`], for routes that need no API key.
     pub(crate) fn without_key(time: Duration, server: ListenerUrl) -> Self {
         Self::build(server, None, |client| client.timeout(time))
     }
 
-    /// No proxy and no redirect target may see the API key.
+    /// Disables proxies and redirects, which would expose the API key.
     fn build(
         server: ListenerUrl,
         api_key: Option<String>,
@@ -136,8 +128,8 @@ impl NodeClient {
         self.read(self.send(Method::GET, path, &[], None)?)
     }
 
-    /// Checks whether the server accepts a GET on `path`. Does not read the body of a success,
-    /// because a stream has no end.
+    /// Checks that a GET request succeeds, without reading the body, which may be an endless
+    /// stream.
     pub(crate) fn probe(&self, path: &str) -> Result<(), CliError> {
         let answer = self.send(Method::GET, path, &[], None)?;
         self.accepted(answer).map(|_| ())
@@ -147,8 +139,7 @@ impl NodeClient {
         self.post_under(None, path, body)
     }
 
-    /// Sends a POST in the caller's runtime, and discards the body of the response. Returns whether
-    /// the request has succeeded.
+    /// Sends a POST on the caller's runtime and returns whether it succeeded.
     pub(crate) async fn post_unread(&self, path: &str, body: &impl Serialize) -> bool {
         let Ok(request) = self.request(Method::POST, path, &[], Some(without_nulls(body))) else {
             return false;
@@ -156,19 +147,19 @@ impl NodeClient {
         let Ok(mut response) = request.send().await else {
             return false;
         };
-        // The connection is used again only if the body was read to its end.
+        // Drain the body so that the connection can be reused.
         while let Ok(Some(_)) = response.chunk().await {}
         response.status().is_success()
     }
 
-    /// Sends a GET request. Returns the status, whatever it is, and the text of the body.
+    /// Sends a GET request and returns the status and body, even for an error status.
     pub(crate) fn get_text(&self, path: &str) -> Result<(u16, String), CliError> {
         let answer = self.send(Method::GET, path, &[], None)?;
         Ok((answer.status().as_u16(), self.text(answer)?))
     }
 
-    /// Like [`Self::get_text`], for a caller that explains a failure itself. Reads at most
-    /// `EXAMINED_MAX_BYTES` of the body.
+    /// Like [`Self::get_text`], but returns the raw transport error and has a lower body size
+    /// limit.
     pub(crate) fn examine(&self, path: &str) -> Result<(u16, String), NoResponse> {
         let client = self.client.as_ref().map_err(NoResponse::new)?;
         let mut request = client.get(format!("{}{path}", self.server.url));
@@ -188,7 +179,7 @@ impl NodeClient {
         answer.map_err(|error| NoResponse::new(&error))
     }
 
-    /// Sends a GET request. Returns the status and the body, which can have any length.
+    /// Sends a GET request and returns the status and a streaming body.
     pub(crate) fn stream(
         &self,
         path: &str,
@@ -198,8 +189,8 @@ impl NodeClient {
         Ok((answer.status().as_u16(), self.body(answer)))
     }
 
-    /// Sends a POST with a header, and returns the body of the response as it arrives. It can have
-    /// any length. Also returns whether the response has the same header.
+    /// Sends a POST with an extra header. Returns the streaming body and whether the response
+    /// echoes the header.
     pub(crate) fn download(
         &self,
         path: &str,
@@ -217,7 +208,7 @@ impl NodeClient {
         Ok((self.body(answer), is_repeated))
     }
 
-    /// Sends a POST; with a key, the request can be repeated safely.
+    /// Sends a POST, which is safe to retry if it has an idempotency key.
     pub(crate) fn post_under(
         &self,
         idempotency_key: Option<&str>,
@@ -233,7 +224,7 @@ impl NodeClient {
         )?)
     }
 
-    /// Sends a PUT; with a version, the server refuses it if the resource has another version.
+    /// Sends a PUT, conditional on the resource's version if `if_version` is set.
     pub(crate) fn put(
         &self,
         path: &str,
@@ -250,7 +241,7 @@ impl NodeClient {
         self.read(self.send(Method::DELETE, path, &[], None)?)
     }
 
-    /// Sends a request, and waits for the head of the response.
+    /// Sends a request and waits for the response headers.
     fn send(
         &self,
         method: Method,
@@ -291,7 +282,6 @@ impl NodeClient {
         Ok(request)
     }
 
-    /// Turns an error response into an error. Does not read the body of a success.
     fn accepted(&self, answer: Response) -> Result<Response, CliError> {
         let status = answer.status();
         if status.is_success() {
@@ -335,7 +325,7 @@ impl NodeClient {
 }
 
 impl ResponseBody {
-    /// Waits for the next bytes; there are none at the end of the body.
+    /// Returns the next chunk, which is empty at the end of the body.
     pub(crate) fn next(&mut self) -> reqwest::Result<Bytes> {
         if self.unread.is_empty() {
             let arrived = self.runtime.block_on(self.response.chunk())?;
@@ -366,17 +356,14 @@ fn without_nulls(request: &impl Serialize) -> String {
     serde_json::to_string(&members).expect("a request is JSON")
 }
 
-/// Reads what a node has sent.
 pub(crate) fn read_json<T: DeserializeOwned>(text: &str) -> Result<T, CliError> {
     serde_json::from_str(text).map_err(unreadable)
 }
 
-/// The error for a response that does not have the type of its route.
 pub(crate) fn unreadable(error: serde_json::Error) -> CliError {
     CliError::Unreadable(clean(&error.to_string()))
 }
 
-/// The error for a server that cannot be reached or does not respond.
 fn unreachable(server: &ListenerUrl, error: &reqwest::Error) -> CliError {
     if let Some(failure) = tls_failure(server, error) {
         return failure;
@@ -396,7 +383,7 @@ fn unreachable(server: &ListenerUrl, error: &reqwest::Error) -> CliError {
     }
 }
 
-/// Says what is wrong, without the steps that led there.
+/// Returns the message of the innermost error.
 pub(crate) fn cause(error: &reqwest::Error) -> String {
     let mut cause: &dyn Error = error;
     while let Some(inner) = cause.source() {
@@ -405,12 +392,11 @@ pub(crate) fn cause(error: &reqwest::Error) -> String {
     cause.to_string()
 }
 
-/// The advice to check the address, in case another program answers there.
 fn another_address(server: &ListenerUrl) -> String {
     format!("check the address, or set another one with {}", server.flag)
 }
 
-/// The error for a refusal, in the words of the server.
+/// Converts an error response, preserving the server's message.
 pub(crate) fn refusal(server: &ListenerUrl, status: u16, text: &str) -> CliError {
     let document: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
     let problem = ProblemDocument::deserialize(&document).unwrap_or_default();
@@ -442,8 +428,8 @@ pub(crate) fn refusal(server: &ListenerUrl, status: u16, text: &str) -> CliError
     }
 }
 
-/// Whether a path cannot carry `text`. The URL parser resolves `.` and `..`, even if they are
-/// percent-encoded, so the request would go to another route.
+/// Whether `text` is `.` or `..`. The URL parser resolves these even when percent-encoded, which
+/// would send the request to another route.
 pub(crate) fn is_dot_segment(text: &str) -> bool {
     matches!(text, "." | "..")
 }

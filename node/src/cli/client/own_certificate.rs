@@ -10,8 +10,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use std::sync::Arc;
 
-/// TLS settings that accept only servers with the first certificate in `pem` and its private key;
-/// none if there is no certificate.
+/// Builds a TLS config that trusts only the first certificate in `pem`. If there is none, every
+/// server is rejected.
 pub(crate) fn only_certificate(pem: &str) -> ClientConfig {
     let provider = crypto_provider();
     let verifier = SameCertificate {

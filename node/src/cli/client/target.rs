@@ -16,21 +16,19 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The environment variable with the API key.
 const API_KEY_VARIABLE: &str = "CURFEW_API_KEY";
-/// The environment variable with the root API key of the node on this machine.
 const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
-/// The environment variables that replace `--url`, `--admin-url` and `--ca-file`.
+/// Fallbacks for `--url`, `--admin-url`, and `--ca-file`.
 const URL_VARIABLE: &str = "CURFEW_URL";
 const ADMIN_URL_VARIABLE: &str = "CURFEW_ADMIN_URL";
 const CA_FILE_VARIABLE: &str = "CURFEW_CA_FILE";
-/// The file in which a node that runs in this directory keeps its root API key.
+/// The root API key of a node started in the current directory.
 const DEFAULT_KEY_FILE: &str = "./curfew-data/root.key";
-/// How long a command waits for a node that forms its cluster.
+/// How long to wait for a new node to form its cluster.
 const FIRST_START_MAX: Duration = Duration::from_secs(5);
 /// The file name for standard input.
 const STANDARD_INPUT: &str = "-";
-/// The largest file that is read, bytes: twice the largest output of `curfew session start`.
+/// Maximum input file size: twice the largest output of `curfew session start`.
 const TEXT_MAX_BYTES: u64 = 64 * 1024;
 
 /// The address of a listener, and the flag that sets it.
@@ -39,12 +37,11 @@ pub(crate) struct ListenerUrl {
     /// The URL, without a trailing slash.
     pub(crate) url: String,
     pub(crate) flag: &'static str,
-    /// The certificates that it may show, for https.
     pub(crate) trust: ServerTrust,
 }
 
 impl ListenerUrl {
-    /// `source` is the flag or the variable with the URL.
+    /// `source` is the flag or variable that the URL came from.
     pub(crate) fn new(
         url: &str,
         source: &'static str,
@@ -72,13 +69,13 @@ impl ListenerUrl {
 /// then from the local node's settings.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Sources<'a> {
-    /// `--config`: the settings of the node on this machine.
+    /// The local node's configuration file.
     pub(crate) config: Option<&'a Path>,
     pub(crate) ca_file: Option<&'a Path>,
 }
 
 impl Sources<'_> {
-    /// The `api` listeners: those in `urls`, the values of `flag`, if there are any. At least one.
+    /// Resolves at least one `api` listener, preferring `urls`, which are the values of `flag`.
     pub(crate) fn api(
         self,
         flag: &'static str,
@@ -113,8 +110,8 @@ impl Sources<'_> {
         )?])
     }
 
-    /// The issuer of the node on this machine, if that has a certificate of the cluster's CA: the
-    /// default issuer does not fit such a cluster. `None` if `urls` or the environment name other nodes.
+    /// Returns the local node's issuer if the node uses the cluster's CA, because the default
+    /// issuer is then wrong. Returns `None` if `urls` or the environment specify the nodes.
     pub(crate) fn local_issuer(self, urls: &[String]) -> Result<Option<String>, CliError> {
         let is_local = urls.is_empty() && non_empty_variable(URL_VARIABLE).is_none();
         let node = is_local.then(|| self.node()).transpose()?;
@@ -130,7 +127,7 @@ impl Sources<'_> {
         })
     }
 
-    /// The `admin` listener: the one at `url`, the value of `--admin-url`, if there is one.
+    /// Resolves the `admin` listener, preferring `url`, the value of `--admin-url`.
     pub(crate) fn admin(self, url: Option<&String>) -> Result<ListenerUrl, CliError> {
         let flag = "--admin-url";
         match self
@@ -146,7 +143,7 @@ impl Sources<'_> {
         }
     }
 
-    /// The servers that flags or the environment name.
+    /// Returns the servers specified by flags or the environment.
     fn named(
         self,
         flag: &'static str,
@@ -176,7 +173,6 @@ impl Sources<'_> {
         Ok(LocalNode::find(self.config)?)
     }
 
-    /// The trusted CAs.
     pub(crate) fn cas(self) -> Result<ServerTrust, CliError> {
         match (self.ca_file, non_empty_variable(CA_FILE_VARIABLE)) {
             (None, Some(file)) => ServerTrust::in_cas(CA_FILE_VARIABLE, Some(Path::new(&file))),
@@ -184,7 +180,6 @@ impl Sources<'_> {
         }
     }
 
-    /// A listener of the node on this machine.
     fn local(
         self,
         flag: &'static str,
@@ -197,7 +192,7 @@ impl Sources<'_> {
                 "the port is unknown because {section}.listen uses port 0: set {flag}"
             )));
         }
-        // A wrong file is an error, also where the certificate alone decides.
+        // Report an invalid CA file even if the pinned certificate makes it unnecessary.
         let cas = self.cas()?;
         if let Some(file) = &listener.ca_file {
             let trust = match cas {
@@ -235,7 +230,7 @@ impl Sources<'_> {
     }
 }
 
-/// A node that starts for the first time writes the root API key, and then forms its cluster.
+/// Waits for a new node to form its cluster, which happens after it writes the root API key.
 fn wait_for_first_start(node: &LocalNode) -> Result<(), CliError> {
     let is_starting =
         || node.data_dir.join("LOCK").exists() && Formed::read(&node.data_dir).is_none();
@@ -253,7 +248,6 @@ fn wait_for_first_start(node: &LocalNode) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether a URL leads to a listener of the node on this machine.
 fn is_of_listener(url: &str, listener: &LocalListener, node: &LocalNode) -> bool {
     let address = url
         .split_once("://")
@@ -266,7 +260,8 @@ fn is_of_listener(url: &str, listener: &LocalListener, node: &LocalNode) -> bool
 }
 
 impl TargetArgs {
-    /// Refuses to ask the node on this machine in place of the one that the flag for the other listener names.
+    /// Prevents a silent fallback to the local node when the other listener's flag points to a
+    /// different node.
     fn check_other_flag(&self, needs_admin: bool) -> Result<(), CliError> {
         let ((needed, variable, has_needed), (given, urls)) = match needs_admin {
             true => (
@@ -299,13 +294,12 @@ impl TargetArgs {
         }
     }
 
-    /// The `api` listeners in the order of the flags; at least one.
+    /// Returns at least one `api` listener, in command-line order.
     pub(crate) fn api(&self) -> Result<Vec<ListenerUrl>, CliError> {
         self.check_other_flag(false)?;
         self.sources().api("--url", &self.url)
     }
 
-    /// The first `api` listener, for commands that need only one node.
     pub(crate) fn first_api(&self) -> Result<ListenerUrl, CliError> {
         let servers = self.api()?;
         servers
@@ -314,26 +308,23 @@ impl TargetArgs {
             .ok_or_else(|| CliError::Usage("--url does not specify a node".to_owned()))
     }
 
-    /// The `admin` listener.
     pub(crate) fn admin(&self) -> Result<ListenerUrl, CliError> {
         self.check_other_flag(true)?;
         self.sources().admin(self.admin_url.as_ref())
     }
 
-    /// Reads the API key.
     pub(crate) fn api_key(&self) -> Result<String, CliError> {
         self.sources().api_key(self.key_file.as_deref())
     }
 }
 
-/// The text of an environment variable that is not empty.
+/// Reads an environment variable, treating an empty value as unset.
 pub(crate) fn given_text(variable: &str) -> Result<Option<String>, CliError> {
     non_empty_variable(variable)
         .map(|value| text_of(value.as_bytes(), variable))
         .transpose()
 }
 
-/// The value of an environment variable that is not empty.
 fn non_empty_variable(variable: &str) -> Option<OsString> {
     std::env::var_os(variable).filter(|value| !value.is_empty())
 }
@@ -358,7 +349,6 @@ fn api_key_with(
         .ok_or_else(|| CliError::Usage(format!("{source} must contain one API key, alone on a line or as `curfew api-keys create` printed it")))
 }
 
-/// The first of the files that exists.
 fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
     let remedy = format!("set --key-file or {API_KEY_VARIABLE}");
     if let Some(found) = files.iter().find(|file| File::open(file).is_ok()) {
@@ -384,9 +374,8 @@ fn first_readable(files: [PathBuf; 2]) -> Result<PathBuf, CliError> {
     Err(CliError::Usage(message))
 }
 
-/// Reads a session token or a JWT from a file, or from standard input for `-`. The file holds the
-/// credential alone or the output of a command. Quotes, line ends and the like that editors and
-/// shells add are removed.
+/// Reads a session token or JWT from a file, or from standard input for `-`. Accepts the bare
+/// credential or a command's output, and strips quotes and whitespace.
 pub(crate) fn read_credential(
     console: &mut Console<'_>,
     path: Option<&Path>,
@@ -412,7 +401,7 @@ pub(crate) fn read_text(console: &mut Console<'_>, path: &Path) -> Result<String
     read_marked_text(console, path).map(|(text, _)| text)
 }
 
-/// Like [`read_text`]. Also says whether the bytes had a byte-order mark, or were UTF-16.
+/// Like [`read_text`], but also returns whether the input had a byte-order mark or was UTF-16.
 pub(crate) fn read_marked_text(
     console: &mut Console<'_>,
     path: &Path,
@@ -465,13 +454,13 @@ pub(crate) fn text_of(bytes: &[u8], source: &str) -> Result<String, CliError> {
     decode(bytes).map_err(|why| CliError::Usage(format!("{source} {why}")))
 }
 
-/// Accepts only visible ASCII characters without spaces, as an HTTP header needs them.
+/// Accepts only visible ASCII without spaces, so that the value is safe in an HTTP header.
 fn one_word(word: String) -> Option<String> {
     (!word.is_empty() && word.bytes().all(|b| b.is_ascii_graphic())).then_some(word)
 }
 
-/// The member in the JSON and the row in the table that hold a credential. The text is a file of the
-/// user, who may have left out the other members.
+/// Locates a credential in a command's JSON or table output. The user may have removed the other
+/// fields.
 #[derive(Clone, Copy)]
 pub(crate) struct CredentialField {
     member: &'static str,
@@ -497,7 +486,7 @@ pub(crate) const INVITATION: CredentialField = CredentialField {
 };
 
 impl CredentialField {
-    /// Returns the credential if `text` is such an output.
+    /// Extracts the credential from a command's output.
     pub(crate) fn find_in(self, text: &str) -> Option<String> {
         match serde_json::from_str::<Value>(text) {
             Ok(answer) => answer[self.member].as_str().map(str::to_owned),

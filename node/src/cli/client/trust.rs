@@ -8,22 +8,20 @@ use reqwest::ClientBuilder;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What makes a certificate valid.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ServerTrust {
-    /// A CA of the operating system issued it, for the host in the URL.
+    /// Trusts the operating system's CAs.
     #[default]
     System,
-    /// A CA in this PEM text issued it, for the host in the URL.
+    /// Trusts the CAs in this PEM bundle.
     Cas(Arc<str>),
-    /// It is the first certificate in this PEM text, which belongs to the node on this machine. The
-    /// host that it names does not matter.
+    /// Trusts only the first certificate in this PEM text, regardless of hostname.
     Only(Arc<str>),
 }
 
 impl ServerTrust {
-    /// Reads a file of CAs, or trusts those of the operating system. `name` is the flag or the
-    /// variable with the file.
+    /// Loads a CA file, or falls back to the system's CAs. `name` is the flag or variable to
+    /// mention in errors.
     pub(crate) fn in_cas(name: &str, file: Option<&Path>) -> Result<Self, CliError> {
         file.map_or_else(
             || Ok(Self::System),
@@ -35,7 +33,7 @@ impl ServerTrust {
         )
     }
 
-    /// Trusts the cluster's CA, which the node on this machine keeps in this file.
+    /// Loads the local node's copy of the cluster's CA certificate.
     pub(crate) fn in_own_ca(file: &Path) -> Result<Self, CliError> {
         if matches!(file.try_exists(), Ok(false)) {
             return Err(CliError::NotSent(format!(
@@ -50,15 +48,14 @@ impl ServerTrust {
         })
     }
 
-    /// Trusts only the certificate of the node on this machine.
+    /// Pins the local node's certificate.
     ///
     /// # Errors
-    /// Why the file cannot be read.
+    /// If the file cannot be read.
     pub(crate) fn in_certificate(file: &Path) -> Result<Self, String> {
         pem_in(file).map(Self::Only)
     }
 
-    /// The given CAs.
     pub(crate) fn ca_pem(&self) -> Option<&str> {
         if let Self::Cas(pem) = self {
             Some(pem)
@@ -67,7 +64,7 @@ impl ServerTrust {
         }
     }
 
-    /// Makes an HTTP client connect only to servers with such a certificate.
+    /// Configures the client's certificate verification.
     pub(crate) fn apply(&self, client: ClientBuilder, url: &str) -> ClientBuilder {
         match self {
             Self::System if url.starts_with("https:") => client,

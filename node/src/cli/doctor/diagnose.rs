@@ -10,9 +10,9 @@ use curfew_platform::clock::STEP_MS;
 use curfew_service::scope::ApiScope;
 use curfew_verifier::TlsFault;
 
-/// Warnings begin this long before an API key expires, milliseconds: 14 days.
+/// Warn 14 days before an API key expires.
 const KEY_EXPIRES_SOON_MS: u64 = 14 * 86_400_000;
-/// What the packages expect without `CURFEW_AUDIENCE`.
+/// The audience that client libraries expect if `CURFEW_AUDIENCE` is unset.
 const DEFAULT_AUDIENCE: &str = "curfew";
 const CANNOT_USE: &str = "An application on this machine cannot use this address.";
 const ADD_APPLICATION: &str =
@@ -50,7 +50,8 @@ fn settings(application: &ApplicationEnvironment) -> Vec<Finding> {
     found
 }
 
-/// A Sentinel that works names its own node, so its clients do not change to another one.
+/// A healthy Sentinel always reports its own node, so clients never fail over if that node's Redis
+/// port is blocked.
 fn dead_end(sentinel: &Probe, probes: &[Probe]) -> Option<Finding> {
     let master = sentinel.master.as_ref()?.to_string();
     let is_blocked = probes.iter().any(|it| {
@@ -81,13 +82,11 @@ fn two_clusters(probes: &[Probe]) -> Option<Finding> {
     Some(Check::ClustersDiffer.found(title, effect).step(step))
 }
 
-/// Whether nothing answers at a loopback address.
 fn is_silent_loopback(probe: &Probe) -> bool {
     matches!(probe.fault, Some(ProbeFault::Unreachable(_)))
         && probe.address.rsplit("://").next().is_some_and(is_loopback)
 }
 
-/// The findings on the machine of an application.
 pub(super) fn application(application: &ApplicationEnvironment, probes: &[Probe]) -> Vec<Finding> {
     let mut found = settings(application);
     found.extend(addresses(probes, true));
@@ -117,7 +116,6 @@ pub(super) fn application(application: &ApplicationEnvironment, probes: &[Probe]
     found
 }
 
-/// The findings on the machine of a node. `asked` is its `admin` listener.
 pub(super) fn node(asked: &Probe, probes: &[Probe], is_ca_given: bool) -> Vec<Finding> {
     if let Some(timed) = &asked.checkup {
         let mut found = addresses(probes, is_ca_given);
@@ -200,7 +198,7 @@ pub(super) fn withdraw_readiness(found: &mut Vec<Finding>) {
     }
 }
 
-/// `why` says why the command has sent no API key.
+/// `reason` explains why no API key was available.
 pub(super) fn key_missing(asked: &Probe, why: &str) -> Finding {
     let title = format!(
         "The node at {} requires an API key, but none was sent",
@@ -219,7 +217,7 @@ fn not_checked(remedy: &str) -> Finding {
     Check::NotChecked.found(title, effect).step(remedy)
 }
 
-/// A finding for each address, and a failure for each protocol that works nowhere.
+/// Returns a finding per address, plus a failure for each protocol with no working address.
 fn addresses(probes: &[Probe], is_ca_given: bool) -> Vec<Finding> {
     let mut found = Vec::new();
     for protocol in [Protocol::Http, Protocol::Redis, Protocol::Sentinel] {
@@ -299,7 +297,7 @@ fn address(probe: &Probe, is_ca_given: bool) -> Finding {
 }
 
 fn key_refused(at: &str, why: &str) -> Finding {
-    // A node answers an unknown key with advice for an operator who has lost the root API key.
+    // Replace the node's advice about a lost root API key, which doesn't apply here.
     let why = if why.contains("reset-root") {
         format!("it is unknown, revoked, or the placeholder {KEY_PLACEHOLDER}")
     } else {
@@ -437,7 +435,7 @@ fn jwts(key: &KeyFacts, application: &ApplicationEnvironment) -> Vec<Finding> {
     )
 }
 
-/// The node has read its clock at some time between the request and the response.
+/// Reports clock skew, allowing for the node having read its clock at any point during the request.
 fn clock(timed: &TimedCheckup) -> Finding {
     let cluster = timed.checkup.now.0;
     let (ms, side) = match timed.sent.ms_since(cluster) {
@@ -496,7 +494,8 @@ fn no_sentinels(application: &ApplicationEnvironment) -> Option<Finding> {
     Some(finding.step("Set REDIS_SENTINELS to the Sentinels of all nodes, unless this address belongs to a load balancer."))
 }
 
-/// The nodes that a list of addresses lacks. The list may have other names for them than the cluster.
+/// Reports nodes that are missing from an address list, which may use different hostnames from the
+/// cluster.
 fn nodes_missing(
     variable: &str,
     listed: &[&Probe],
@@ -505,7 +504,7 @@ fn nodes_missing(
 ) -> Option<Finding> {
     let leads_to = |probe: &Probe, node: &NodeListeners| {
         let answered_as = probe.checkup.as_ref().map(|it| it.checkup.node_id);
-        // A Sentinel that works names its own node.
+        // A healthy Sentinel reports its own node as the master.
         let named = probe.master.as_ref().map(ToString::to_string);
         match answered_as {
             Some(id) => id == node.node_id,
@@ -522,7 +521,7 @@ fn nodes_missing(
         .filter_map(advertised)
         .map(String::as_str)
         .collect();
-    // An address that fails may be that of any node.
+    // A failing address could belong to any node.
     let unknown = listed
         .iter()
         .filter(|it| it.fault.is_some() && !nodes.iter().any(|node| leads_to(it, node)));

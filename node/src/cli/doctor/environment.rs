@@ -31,20 +31,20 @@ const NAMES: [&str; 9] = [
     SENTINEL_NAME,
 ];
 
-/// The most addresses in a list. Each gets a thread.
+/// Maximum addresses per list, because each is probed on its own thread.
 const ADDRESSES_MAX: usize = 32;
 
-/// The variables that matter here, without empty ones.
+/// The relevant, non-empty environment variables.
 pub(super) struct Variables {
     values: BTreeMap<&'static str, String>,
-    /// A variable of the process whose value ends with a carriage return.
+    /// The first process variable whose value ends with a carriage return.
     with_return: Option<&'static str>,
 }
 
-/// What is wrong with the settings. It never quotes an address, which may have a password.
+/// An error message. It never includes an address, which could contain a password.
 pub(super) type WrongSetting = String;
 
-/// How an application reaches its cluster.
+/// An application's connection settings.
 pub(super) struct ApplicationEnvironment {
     pub(super) urls: Vec<ListenerUrl>,
     key: Option<String>,
@@ -77,7 +77,7 @@ impl Variables {
         }
     }
 
-    /// Skips all other lines, such as comments and the PEM of a CA.
+    /// Ignores unrelated lines, such as comments and PEM data.
     pub(super) fn from_file(text: &str) -> Self {
         let values = NAMES
             .into_iter()
@@ -103,7 +103,7 @@ impl Variables {
         self.values.get(name).map(String::as_str)
     }
 
-    /// The items of a list with commas or spaces between them.
+    /// Parses a list separated by commas or spaces.
     fn list<T>(
         &self,
         name: &str,
@@ -121,7 +121,7 @@ impl Variables {
             })
     }
 
-    /// A key in the wrong variable would be printed, or looked up as a host name.
+    /// Rejects an API key in the wrong variable, where it would be printed or sent in a DNS lookup.
     fn must_keep_the_key_apart(&self) -> Result<(), WrongSetting> {
         let key = self.get(API_KEY);
         for (name, value) in self.values.iter().filter(|(name, _)| **name != API_KEY) {
@@ -188,7 +188,7 @@ impl ApplicationEnvironment {
         })
     }
 
-    /// What breaks the application, although its addresses can be tried.
+    /// Returns configuration errors that don't prevent probing.
     pub(super) fn mistakes(&self) -> Vec<WrongSetting> {
         let mut mistakes = Vec::new();
         match (&self.key, self.password_if_key()) {
@@ -211,13 +211,12 @@ impl ApplicationEnvironment {
         mistakes
     }
 
-    /// Whether an application without HTTP has Sentinels, and its API key only in `REDIS_URL`.
+    /// Whether a Redis-only application uses Sentinels but has its API key only in `REDIS_URL`.
     pub(super) fn has_sentinels_without_key(&self) -> bool {
         let has_both = |it: &RedisAccess| it.server.is_some() && !it.sentinels.is_empty();
         self.key.is_none() && self.urls.is_empty() && self.redis.as_ref().is_some_and(has_both)
     }
 
-    /// The addresses in the settings.
     pub(super) fn targets(&self) -> Vec<ProbeTarget> {
         let key = || self.key.clone().or_else(|| self.password_if_key());
         let mut targets: Vec<_> = self
@@ -235,7 +234,8 @@ impl ApplicationEnvironment {
         targets
     }
 
-    /// The servers that the Sentinels have named, without the one in the settings.
+    /// Returns targets for the masters that the Sentinels reported, excluding the configured
+    /// server.
     pub(super) fn masters(&self, named: BTreeSet<Endpoint>) -> Vec<ProbeTarget> {
         let Some(redis) = &self.redis else {
             return Vec::new();
@@ -246,7 +246,7 @@ impl ApplicationEnvironment {
         others.map(|it| redis.server_at(it)).collect()
     }
 
-    /// Whether the Redis client uses the API key that the cluster was asked about.
+    /// Whether the Redis password is the API key that the HTTP probes use.
     pub(super) fn has_one_key(&self) -> bool {
         let password = self
             .redis
@@ -260,7 +260,8 @@ impl ApplicationEnvironment {
         self.key.clone().into_iter().chain(password).collect()
     }
 
-    /// The password of another Redis must not go to the cluster.
+    /// Returns the Redis password only if it is an API key, so that another server's password is
+    /// never sent to the cluster.
     fn password_if_key(&self) -> Option<String> {
         let password = self.redis.as_ref()?.login.password.clone();
         password.filter(|it| it.starts_with(API_KEY_PREFIX))
@@ -268,7 +269,7 @@ impl ApplicationEnvironment {
 }
 
 impl RedisAccess {
-    /// Without `REDIS_URL`, the password is the API key, and TLS is as for HTTP.
+    /// Without `REDIS_URL`, the password and TLS settings are taken from the HTTP settings.
     fn read(
         variables: &Variables,
         key: Option<&String>,

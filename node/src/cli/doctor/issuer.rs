@@ -8,8 +8,8 @@ use curfew_consensus::raft::is_loopback;
 use curfew_http::types::{Check, Finding};
 use curfew_server::config::Config;
 
-/// Reads the issuer from the node's response in `asked`. A response to a request without an API key
-/// omits the issuer, so it then comes from the public metadata of a working `api` listener.
+/// Reads the issuer from the node's response. Unauthenticated responses omit it, so this falls back
+/// to the public metadata of a working `api` listener.
 pub(super) fn find(asked: &Probe, probes: &[Probe], trust: &ServerTrust) -> Option<String> {
     if let Some(key) = &asked.checkup.as_ref()?.checkup.key {
         return key.issuer.clone();

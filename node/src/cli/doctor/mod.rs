@@ -70,8 +70,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &DoctorArgs) -> Result<(), Cl
     findings::conclude(console.print(&text), &found)
 }
 
-/// Tries what the application would try: its URLs, its Redis, its Sentinels, and the nodes that these
-/// name.
+/// Probes an application's URLs, Redis address, and Sentinels, and the masters that the Sentinels
+/// report.
 fn of_application(variables: &Variables) -> Vec<Finding> {
     let application = match ApplicationEnvironment::read(variables) {
         Ok(application) => application,
@@ -88,7 +88,7 @@ fn of_application(variables: &Variables) -> Vec<Finding> {
     without_secrets(found, &application.secrets())
 }
 
-/// Asks the node on this machine, and tries the listeners of all members.
+/// Queries the local node and probes every member's listeners.
 fn of_node(args: &DoctorArgs) -> Result<Vec<Finding>, CliError> {
     let sources = Sources {
         config: args.config.as_deref(),
@@ -154,8 +154,8 @@ fn cluster_ca(admin: &ListenerUrl) -> ServerTrust {
     }
 }
 
-/// The listeners of a member that this machine should reach. One without a certificate listens on
-/// loopback, or is behind a proxy about which the cluster knows nothing.
+/// Returns the member's listeners that this machine should be able to reach. A listener without TLS
+/// is either on loopback or behind a proxy that the cluster doesn't know about.
 fn listeners(
     node: &NodeListeners,
     is_here: bool,
@@ -194,7 +194,7 @@ fn listeners(
     [api, redis, sentinel].into_iter().flatten().collect()
 }
 
-/// No check prints a secret, but a server may repeat one in its error.
+/// Redacts secrets that a server may have echoed in an error message.
 fn without_secrets(mut found: Vec<Finding>, secrets: &[String]) -> Vec<Finding> {
     /// A shorter password can't be an API key and might match part of an ordinary word.
     const SECRET_MIN_BYTES: usize = 8;

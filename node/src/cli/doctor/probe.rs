@@ -17,20 +17,20 @@ use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::Duration;
 
-/// Maximum time for each step. A node that waits for a dead member needs a second for its findings.
+/// The timeout for each step. A node takes a second to return its findings if a member is down.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
-/// How a listener with TLS begins its refusal of a client without.
+/// How a TLS listener's error for a plaintext client begins.
 const SPEAKS_TLS: &str = "this port speaks ";
-/// The Sentinel of a node gives its address for any name.
+/// Curfew's Sentinel accepts any master name.
 const ANY_MASTER: &str = "curfew";
 
-/// An address to try.
 pub(super) enum ProbeTarget {
-    /// With an API key, the probe also asks for the findings.
+    /// With an API key, the probe also requests the findings.
     Http(ListenerUrl, Option<String>),
-    /// Without a login, the probe only connects: the audit log would record a refused command.
+    /// Without credentials, the probe only connects, to keep rejected commands out of the audit
+    /// log.
     Redis(RedisTarget, Option<Login>),
-    /// With the name of the master, if the Sentinel must list it.
+    /// Includes the master name that the Sentinel must list, if any.
     Sentinel(RedisTarget, Option<String>),
 }
 
@@ -47,18 +47,17 @@ pub(super) enum Protocol {
     Sentinel,
 }
 
-/// What an address has answered.
 pub(super) struct Probe {
     pub(super) protocol: Protocol,
     /// A URL, or a host and a port.
     pub(super) address: String,
     pub(super) fault: Option<ProbeFault>,
     pub(super) checkup: Option<TimedCheckup>,
-    /// The server that a Sentinel names.
+    /// The master that a Sentinel reported.
     pub(super) master: Option<Endpoint>,
 }
 
-/// A response, and what the clock of this machine showed before and after it.
+/// A response, with the local wall-clock times at which it was requested and received.
 pub(super) struct TimedCheckup {
     pub(super) checkup: Checkup,
     pub(super) sent: Timestamp,
@@ -68,20 +67,20 @@ pub(super) struct TimedCheckup {
 #[derive(Clone, Debug)]
 pub(super) enum ProbeFault {
     Unreachable(String),
-    /// The node answers, but sends its clients away.
+    /// The node responds but cannot serve clients.
     NotReady(String),
     Tls(TlsFault),
     NeedsTls,
     NotCurfew,
-    /// The `admin` listener answers in place of `api`.
+    /// The address belongs to the `admin` listener instead of `api`.
     AdminListener,
-    /// The Sentinel lists only these names of the master.
+    /// Contains the master names that the Sentinel lists instead of the configured one.
     OtherMasters(Vec<String>),
     KeyRefused(String),
     KeyUnfit(String),
 }
 
-/// Tries all targets at the same time.
+/// Probes all targets concurrently.
 pub(super) fn all(targets: &[ProbeTarget]) -> Vec<Probe> {
     thread::scope(|scope| {
         let running: Vec<_> = targets
@@ -95,7 +94,7 @@ pub(super) fn all(targets: &[ProbeTarget]) -> Vec<Probe> {
     })
 }
 
-/// Asks the `admin` listener for the findings.
+/// Requests the findings from the `admin` listener.
 pub(super) fn admin(server: &ListenerUrl, key: Option<&str>) -> Probe {
     let mut probe = Probe::new(Protocol::Http, server.url.clone());
     match checkup(server, key) {
@@ -166,7 +165,7 @@ impl ProbeTarget {
     }
 }
 
-/// The API key goes only to a server that has answered like a node.
+/// Sends the API key only after the server has responded like a Curfew node.
 fn http(server: &ListenerUrl, key: Option<&str>) -> Probe {
     let mut probe = Probe::new(Protocol::Http, server.url.clone());
     probe.fault = readiness(server).err();
@@ -183,7 +182,7 @@ fn http(server: &ListenerUrl, key: Option<&str>) -> Probe {
     probe
 }
 
-/// Both listeners give the findings, but only `api` has the public keys.
+/// Both listeners serve findings, but only `api` serves the public keys.
 fn is_admin_listener(server: &ListenerUrl) -> bool {
     let answer =
         NodeClient::without_key(TIMEOUT, server.clone()).examine("/.well-known/jwks.json?alg=all");
@@ -202,7 +201,7 @@ fn readiness(server: &ListenerUrl) -> Result<(), ProbeFault> {
     }
 }
 
-/// `None` from a node of an earlier release.
+/// Returns `None` if the node's release does not support checkups.
 fn checkup(server: &ListenerUrl, key: Option<&str>) -> Result<Option<TimedCheckup>, ProbeFault> {
     let (client, path) = match key {
         Some(key) => (
@@ -257,7 +256,7 @@ fn redis(target: &RedisTarget, login: Option<&Login>) -> Result<(), ProbeFault> 
     ask(&mut redis, &["PING"])?;
     info_field(&ask(&mut redis, &["INFO"])?, "curfew_version").ok_or(ProbeFault::NotCurfew)?;
     ask(&mut redis, &["CLIENT", "SETNAME", DOCTOR_CLIENT_NAME])?;
-    // The first command that needs a scope and a leader.
+    // Unlike the commands above, this one needs a scope and a leader.
     ask(&mut redis, &["DBSIZE"]).map(drop)
 }
 
@@ -269,11 +268,11 @@ fn sentinel(target: &RedisTarget, name: Option<&str>) -> Result<Endpoint, ProbeF
     ];
     let mut redis = connect(target)?;
     let address = match ask(&mut redis, &question) {
-        // The Sentinel of a node needs no password.
+        // Curfew's Sentinel never requires a password.
         Err(ProbeFault::KeyRefused(_)) => return Err(ProbeFault::NotCurfew),
         other => other?,
     };
-    // redis-py looks for its name in this list.
+    // redis-py looks for its configured master name in this list.
     if let Some(name) = name {
         let masters = ask(&mut redis, &["SENTINEL", "MASTERS"])?;
         let names = masters.items().iter().filter_map(|it| it.field("name"));
@@ -313,7 +312,7 @@ fn ask(redis: &mut Redis, words: &[&str]) -> Result<Reply, ProbeFault> {
         "WRONGPASS" | "NOAUTH" => ProbeFault::KeyRefused(why.to_owned()),
         "NOPERM" => ProbeFault::KeyUnfit(why.to_owned()),
         "ERR" if why.starts_with(SPEAKS_TLS) => ProbeFault::NeedsTls,
-        // A Redis without a password, or without the command.
+        // A real Redis server that has no password or doesn't support the command.
         "ERR" if why.starts_with("AUTH ") || why.starts_with("unknown ") => ProbeFault::NotCurfew,
         _ => ProbeFault::NotReady(why.to_owned()),
     })

@@ -20,7 +20,7 @@ fn texts(all: &[&str]) -> Vec<String> {
     all.iter().map(|it| (*it).to_owned()).collect()
 }
 
-/// The response of a node in a two-node cluster.
+/// Builds a successful probe of a node in a two-node cluster.
 fn answer(id: u64) -> Probe {
     let node = |id| NodeListeners {
         node_id: id,
@@ -68,7 +68,7 @@ fn silent(address: &str) -> Probe {
     failed(address, ProbeFault::Unreachable(String::new()))
 }
 
-/// The names of the warnings and failures. Each must have its remedy.
+/// Returns the names of the warnings and failures, asserting that each has a remedy.
 fn troubles(found: Vec<Finding>) -> Vec<String> {
     let troubles = found.into_iter().filter(|it| it.level != Level::Ok);
     troubles

@@ -9,7 +9,7 @@ const PORT: u16 = 6379;
 pub(in crate::cli) const SENTINEL_PORT: u16 = 26379;
 pub(super) const SENTINEL_EXAMPLE: &str = "redis+sentinel://host-1:26379,host-2:26379/mymaster/0";
 
-/// Where a Redis listens, and how to log in.
+/// A parsed Redis URL.
 pub(in crate::cli) struct RedisAddress {
     /// One server, or at least one Sentinel.
     pub(in crate::cli) endpoints: Vec<Endpoint>,
@@ -22,7 +22,7 @@ pub(in crate::cli) struct RedisAddress {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(in crate::cli) struct Endpoint {
-    /// An IPv6 address has no brackets.
+    /// IPv6 addresses are stored without brackets.
     pub(in crate::cli) host: String,
     pub(in crate::cli) port: u16,
 }
@@ -35,7 +35,7 @@ pub(in crate::cli) struct Login {
 
 impl RedisAddress {
     /// # Errors
-    /// What is wrong. The text never has the URL, which may have a password.
+    /// If the address is invalid. The message omits the URL, which may contain a password.
     pub(in crate::cli) fn parse(text: &str) -> Result<Self, CliError> {
         Self::read(text.trim()).map_err(|what| {
             CliError::Usage(format!(
@@ -53,7 +53,7 @@ impl RedisAddress {
             "rediss+sentinel" => (true, true),
             _ => return Err("has an unknown scheme"),
         };
-        // A URL has one host, so the list of hosts is cut out.
+        // `Url` supports only one host, so parse the host list separately.
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let url = Url::parse(&format!("redis://{login}@host{path}")).map_err(|_| "is not a URL")?;
@@ -96,7 +96,7 @@ impl RedisAddress {
 }
 
 impl Endpoint {
-    /// Reads `host:port` as the server `by` announces it. An empty host means the host of that server.
+    /// Parses a `host:port` announced by `sender`. An empty host means the sender's own host.
     pub(super) fn announced(text: &str, by: &Self) -> Option<Self> {
         let (host, port) = text.rsplit_once(':')?;
         let host = match host.trim_matches(['[', ']']) {

@@ -11,11 +11,10 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Where the keys of a slot are.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct SlotHolder {
     pub(super) owner: Endpoint,
-    /// It grows if the slot leaves the owner and returns.
+    /// The owner's config epoch, which increases if the slot moves away and back.
     pub(super) epoch: u64,
     /// The server to which the keys are migrating.
     pub(super) target: Option<Endpoint>,
@@ -29,7 +28,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) struct RedisCluster {
     seed: Endpoint,
-    /// All nodes that were ever listed, by their ids.
+    /// Every node seen so far, by ID.
     nodes: BTreeMap<String, Endpoint>,
 }
 
@@ -41,7 +40,7 @@ struct RedisNode {
     flags: Vec<String>,
     epoch: u64,
     slots: Vec<RangeInclusive<usize>>,
-    /// Slots, and the ids of the nodes to which they move.
+    /// Migrating slots and the IDs of their target nodes.
     migrating: Vec<(usize, String)>,
 }
 
@@ -53,7 +52,8 @@ impl RedisCluster {
         }
     }
 
-    /// A Redis Cluster has no id of its own. The id of a node outlasts restarts and failovers.
+    /// Node IDs survive restarts and failovers, so they can identify a Redis Cluster, which has no
+    /// ID.
     pub(super) fn node_ids(&self) -> impl Iterator<Item = &String> {
         self.nodes.keys()
     }
@@ -75,7 +75,7 @@ impl RedisCluster {
         }
     }
 
-    /// The own lines of all masters that answer, and why other nodes do not.
+    /// Returns each responding master's own entry, and the errors from other nodes.
     fn masters(
         &mut self,
         servers: &mut Servers,
@@ -119,7 +119,7 @@ impl RedisCluster {
 }
 
 impl RedisNode {
-    /// `by` is the server that has sent the line.
+    /// `sender` is the server that returned `line`.
     fn parse(line: &str, by: &Endpoint) -> Option<Self> {
         let words: Vec<_> = line.split_whitespace().collect();
         let [id, address, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else {
@@ -163,7 +163,7 @@ fn ask(servers: &mut Servers, endpoint: &Endpoint) -> Result<Vec<RedisNode>, Cli
 }
 
 /// # Errors
-/// Which slot has not exactly one master.
+/// If a slot does not have exactly one reachable master.
 fn holders(masters: &[RedisNode]) -> Result<Vec<Rc<SlotHolder>>, String> {
     let mut slots = vec![None; SLOTS];
     for master in masters {

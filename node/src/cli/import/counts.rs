@@ -7,7 +7,6 @@ use curfew_http::types::ImportResult;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// What has become of the keys so far.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct ImportCounts {
     pub(super) stored: u64,
@@ -18,11 +17,11 @@ pub(super) struct ImportCounts {
     pub(super) refused: u64,
     pub(super) too_long: u64,
     pub(super) removed: u64,
-    /// Imported sessions of which this run cannot tell whether they were logged out.
+    /// Previously imported sessions that this run could not check for a logout.
     pub(super) not_checked: u64,
-    /// Keys that hold no text, by their type.
+    /// Counts of keys with unsupported types, by type name.
     pub(super) other_types: BTreeMap<String, u64>,
-    /// Why the first session was refused.
+    /// The reason for a rejection, if any session was rejected.
     pub(super) error: Option<String>,
 }
 

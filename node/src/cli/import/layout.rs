@@ -9,24 +9,23 @@ use super::servers::Servers;
 use crate::cli::terminal::show::clean;
 use std::rc::Rc;
 
-/// How the servers of a store are found.
 pub(super) enum Topology {
     Single(Endpoint),
     Sentinels(Sentinels),
     Cluster(RedisCluster),
 }
 
-/// The servers at one moment.
+/// A snapshot of the source's slot assignments.
 pub(super) struct SourceLayout {
-    /// The holder of each hash slot. A standalone Redis is treated as having a single slot.
+    /// Indexed by hash slot. A standalone Redis server is treated as having a single slot.
     pub(super) slots: Vec<Rc<SlotHolder>>,
-    /// What the operator must know about these servers.
+    /// A warning for the operator.
     pub(super) warning: Option<String>,
 }
 
 impl Topology {
     /// # Errors
-    /// When some keys have no reachable server.
+    /// If some keys have no reachable server.
     pub(super) fn layout(&mut self, servers: &mut Servers) -> Result<SourceLayout, CliError> {
         let (owner, epoch, warning) = match self {
             Self::Cluster(cluster) => {
@@ -57,8 +56,8 @@ impl Topology {
         Ok(SourceLayout { slots, warning })
     }
 
-    /// Names of the store, sorted. A later run that finds one of them reads the same store. The name
-    /// of a master alone would not do: many stores have the name `mymaster`.
+    /// Returns sorted identifiers for the source, any of which lets a later run recognize it. The
+    /// master name alone isn't unique, because many deployments use `mymaster`.
     pub(super) fn names(&self) -> Vec<String> {
         let mut names: Vec<_> = match self {
             Self::Single(endpoint) => vec![format!("redis {endpoint}")],
@@ -75,7 +74,7 @@ impl Topology {
     }
 }
 
-/// A replica cannot tell how far it lags.
+/// Warns if the server is a replica, because a replica cannot report its lag.
 fn replica_warning(redis: &mut Redis, endpoint: &Endpoint) -> Result<Option<String>, CliError> {
     if redis.role()?.is_master {
         return Ok(None);

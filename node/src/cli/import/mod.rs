@@ -32,11 +32,8 @@ use std::time::Duration;
 use store::SourceStore;
 use tls::Tls;
 
-/// The environment variable with the password of the Redis.
 const PASSWORD_VARIABLE: &str = "CURFEW_IMPORT_PASSWORD";
-/// The environment variable with the password of the Sentinels.
 const SENTINEL_PASSWORD_VARIABLE: &str = "CURFEW_IMPORT_SENTINEL_PASSWORD";
-/// The shortest time between two passes, milliseconds.
 const PAUSE_MIN_MS: u64 = 1_000;
 
 pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), CliError> {
@@ -47,7 +44,7 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
         application: args.application.clone(),
         origin: Some(store.origin()),
     };
-    // A wrong application or API key must be known before anything is read.
+    // Fail on an invalid application or API key before reading anything.
     let mut position = node.open(args.anew)?;
     warn_of_limits(console, &node);
     let mut import = RunningImport::new(store, node.clone(), args.vanished);
@@ -62,8 +59,8 @@ pub(super) fn run(console: &mut Console<'_>, args: &ImportArgs) -> Result<(), Cl
         let began = clock.boot();
         let (next, was_refused) = (node.position()?, import.refusal().is_some());
         let activity = import.pass(console, &position, &meter)?;
-        // The next pass must know of revocations since this one began: a login at an old server may
-        // be older than they are.
+        // The next pass must honor revocations made since this pass began, because a login on a
+        // server that still uses Redis may predate them.
         position = next;
         let Some(interrupts) = &interrupts else {
             break Ok(());
@@ -130,7 +127,6 @@ fn password(
     Ok(password.filter(|password| !password.is_empty()))
 }
 
-/// Says what this run cannot do.
 fn warn_of_limits(console: &mut Console<'_>, node: &NodeAccess) {
     if node.origin.is_none() {
         console.note(

@@ -19,44 +19,41 @@ use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Mutex, PoisonError};
 use std::{mem, thread};
 
-/// The most sessions of a batch, and the most bytes of their values.
 const BATCH_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// How many batches are under way at once.
 const SENDERS: usize = 4;
-/// If more keys than this vanish in one pass, and more than half of a master's share, the Redis has
-/// probably lost its data.
+/// Redis has probably lost data if more than this many keys, and more than half of one master's
+/// share, disappear in a single pass.
 const VANISHED_MAX: usize = 100;
-/// The same for a pass in which the Redis has failed.
+/// Replaces [`VANISHED_MAX`] if Redis failed during the pass.
 const VANISHED_AFTER_FAILURE_MAX: usize = 10;
-/// A new expiry is sent if it is later by more than this part of the lifetime. A session here lives
-/// longer by a tenth.
+/// A renewal is sent only if it extends the TTL by more than 1/20. Curfew's 10% margin covers
+/// smaller ones.
 const RENEWED_PART: u64 = 20;
-/// How much later it must be in any case, milliseconds.
+/// A fixed amount added to the renewal threshold.
 const RENEWED_MIN_MS: u64 = 1_000;
 
-/// What was last read under a key, and what has become of it.
+/// A key's last observed state and import result.
 struct KnownKey {
     value: u64,
-    /// When the key expires, milliseconds since the import began.
+    /// Measured from the start of the import.
     ends_ms: u64,
     pass: u32,
     became: ImportResult,
 }
 
-/// The import of one command.
 pub(super) struct RunningImport {
     store: SourceStore,
     node: NodeAccess,
-    /// What the operator has decided about a mass of vanished keys. It holds for the first pass.
+    /// The value of `--vanished`, which applies only to the first pass.
     decision: Option<Vanished>,
     clock: Clock,
     began: BootTime,
     known: HashMap<TokenHash, KnownKey>,
-    /// The keys of this pass that hold no session.
+    /// Keys in this pass that cannot be imported.
     skipped: HashSet<TokenHash>,
     passes: u32,
-    /// The keys that are not in `known`.
+    /// Results for keys that are not in `known_keys`.
     counts: ImportCounts,
 }
 
@@ -78,8 +75,8 @@ impl RunningImport {
         }
     }
 
-    /// Reads all keys, and sends what is new. A login that the node does not know yet may be older
-    /// than the revocations after `read_after`. Returns how many sessions have changed at the Redis.
+    /// Reads all keys, sends the new and changed ones, and returns the number of changes.
+    /// Revocations after `read_after` also apply to newly imported sessions.
     pub(super) fn pass(
         &mut self,
         console: &mut Console<'_>,
@@ -104,12 +101,11 @@ impl RunningImport {
         Ok(activity + deleted.len() as u64)
     }
 
-    /// Why a session was refused, if one was.
     pub(super) fn refusal(&self) -> Option<&str> {
         self.counts.error.as_deref()
     }
 
-    /// What has become of all keys.
+    /// Returns the final counts.
     pub(super) fn finish(mut self) -> ImportCounts {
         for known in self.known.values() {
             self.counts.add(known.became);
@@ -133,7 +129,7 @@ impl RunningImport {
                 let (waiting, has_failed) = (&waiting, &has_failed);
                 scope.spawn(move || {
                     while let Some(items) = next(waiting) {
-                        // After a failure, only take the batches, so that the reader does not wait.
+                        // After a failure, keep draining batches so that the reader doesn't block.
                         if has_failed.load(Ordering::Relaxed) {
                             continue;
                         }
@@ -215,7 +211,7 @@ impl RunningImport {
         None
     }
 
-    /// Whether a node must hear of this. Notes what was read.
+    /// Records `item` and returns whether it has changed enough to be sent.
     fn is_news(&mut self, item: &ImportItem) -> bool {
         let mut hasher = DefaultHasher::new();
         item.value.hash(&mut hasher);
@@ -246,7 +242,7 @@ impl RunningImport {
             if let Some(known) = self.known.get_mut(&item.token) {
                 known.became = became;
                 if became == ImportResult::Refused {
-                    // The next pass tries again.
+                    // Invalidate the hash so that the next pass retries the key.
                     known.value = !known.value;
                 }
             }
@@ -256,7 +252,7 @@ impl RunningImport {
         Ok(())
     }
 
-    /// Forgets the keys that this pass has not found. Returns those that have not expired.
+    /// Removes the keys that this pass did not find, and returns those that had not expired.
     fn forget_vanished(&mut self) -> Vec<TokenHash> {
         let now_ms = self.clock.boot().ms_since(self.began);
         let (pass, counts) = (self.passes, &mut self.counts);
@@ -265,7 +261,7 @@ impl RunningImport {
             if known.pass == pass {
                 return true;
             }
-            // An expired session may live on here: it may have been renewed.
+            // A key that expired in Redis may have been renewed in Curfew.
             if known.ends_ms > now_ms {
                 deleted.push(*token);
             }
@@ -275,8 +271,8 @@ impl RunningImport {
         deleted
     }
 
-    /// The keys of `earlier` runs that the first pass has not found. The node lists them once more,
-    /// without those that have expired during the pass.
+    /// Returns previously imported keys that the first pass did not find. Queries the node again to
+    /// exclude keys that expired during the pass.
     fn deleted_between_runs(
         &mut self,
         console: &mut Console<'_>,
@@ -299,7 +295,7 @@ impl RunningImport {
             .collect())
     }
 
-    /// Ends the sessions under deleted keys, unless the Redis seems to have lost its data.
+    /// Revokes the sessions of deleted keys, unless Redis seems to have lost its data.
     fn end_sessions(
         &mut self,
         console: &mut Console<'_>,

@@ -11,19 +11,17 @@ use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
 use std::time::Duration;
 
-/// The errors of a Redis that is starting, busy, or in a failover.
+/// Error codes from a server that is starting, busy, or failing over.
 const TEMPORARY: [&str; 5] = ["LOADING", "BUSY", "CLUSTERDOWN", "MASTERDOWN", "TRYAGAIN"];
 
 trait SourceConnection: Read + Write {}
 impl<T: Read + Write> SourceConnection for T {}
 
-/// A connection to a Redis.
 pub(in crate::cli) struct Redis {
     stream: BufReader<Box<dyn SourceConnection>>,
     endpoint: Endpoint,
 }
 
-/// What a server says about itself.
 pub(super) struct RedisRole {
     /// `standalone`, `cluster` or `sentinel`.
     pub(super) mode: String,
@@ -31,8 +29,8 @@ pub(super) struct RedisRole {
 }
 
 impl Redis {
-    /// `timeout` bounds the wait for the connection, and for each piece of a reply. The certificate of
-    /// the server must be valid for its host, or for `hostname`.
+    /// `timeout` applies to connecting and to each read. The server's certificate must be valid for
+    /// the endpoint's host or for `hostname`.
     pub(super) fn connect(
         endpoint: &Endpoint,
         hostname: Option<&str>,
@@ -51,8 +49,8 @@ impl Redis {
         Ok(Self::over(stream, endpoint))
     }
 
-    /// Like [`Self::connect`], but the certificate must be valid for the host, and the error has its
-    /// cause.
+    /// Like [`Self::connect`], but accepts only a certificate for the endpoint's host and returns
+    /// the raw I/O error.
     pub(in crate::cli) fn connect_to_host(
         endpoint: &Endpoint,
         tls: Option<&Tls>,
@@ -84,7 +82,8 @@ impl Redis {
         }
     }
 
-    /// `HELLO` needs no right in the ACL. A Redis before version 6 has neither.
+    /// Prefers `HELLO`, which needs no ACL permission. Falls back to `INFO` before Redis 6, which
+    /// has neither `HELLO` nor ACLs.
     pub(super) fn role(&mut self) -> Result<RedisRole, CliError> {
         match self.ask("HELLO", &["2"]) {
             Ok(hello) => Ok(RedisRole {
@@ -103,10 +102,10 @@ impl Redis {
         }
     }
 
-    /// Sends one command. Errors name `command`, and never the arguments.
+    /// Sends one command. Error messages never include the arguments.
     ///
     /// # Errors
-    /// Also when the reply is an error.
+    /// If the connection fails or the reply is an error.
     pub(super) fn ask(&mut self, command: &str, arguments: &[&str]) -> Result<Reply, CliError> {
         let words = command.split(' ').chain(arguments.iter().copied());
         match self.ask_all(&[words.map(str::as_bytes).collect()])?.pop() {
@@ -115,10 +114,10 @@ impl Redis {
         }
     }
 
-    /// Sends several commands at once. Their replies may be errors.
+    /// Pipelines several commands. Individual replies may be errors.
     ///
     /// # Errors
-    /// When the connection fails.
+    /// If the connection fails.
     pub(super) fn ask_all(&mut self, commands: &[Vec<&[u8]>]) -> Result<Vec<Reply>, CliError> {
         self.exchange(commands).map_err(|error| {
             CliError::Failed(format!(
@@ -148,7 +147,6 @@ impl Redis {
     }
 }
 
-/// The error for a command that a server has refused.
 pub(super) fn refusal(endpoint: &Endpoint, command: &str, said: &str) -> CliError {
     let said = without_arguments(said);
     let code = said.split(' ').next().unwrap_or_default();
@@ -170,19 +168,18 @@ pub(super) fn refusal(endpoint: &Endpoint, command: &str, said: &str) -> CliErro
     }
 }
 
-/// A Redis repeats the arguments of an unknown command: a password, or the key of a session.
+/// Redis echoes the arguments of an unknown command, which may include a password or session key.
 pub(in crate::cli) fn without_arguments(error: &str) -> String {
     clean(error.split(", with args").next().unwrap_or_default())
 }
 
-/// The error for a reply that isn't in the format that Redis uses.
 pub(super) fn unexpected(endpoint: &Endpoint, command: &str) -> CliError {
     CliError::Refused(format!(
         "{endpoint} does not respond to {command} like a Redis server; check the address"
     ))
 }
 
-/// A field of the reply to `INFO`.
+/// Extracts a field from an `INFO` reply.
 pub(in crate::cli) fn info_field<'a>(info: &'a Reply, name: &str) -> Option<&'a str> {
     let mut lines = info.text()?.lines();
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))

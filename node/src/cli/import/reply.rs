@@ -2,15 +2,13 @@
 
 use std::io::{self, BufRead, Read as _};
 
-/// Longer values are left out, bytes. No session may be longer.
+/// Larger values are skipped, because they cannot be sessions.
 pub(super) const VALUE_MAX_BYTES: usize = 1 << 20;
-/// The longest line of a reply, bytes.
 const LINE_MAX_BYTES: u64 = 64 * 1024;
-/// The most items of a list, and how deep lists may be in lists.
+/// Limits on array length and nesting depth.
 const ITEMS_MAX: usize = 1 << 20;
 const DEPTH_MAX: u8 = 4;
 
-/// A reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::cli) enum Reply {
     Text(Vec<u8>),
@@ -34,7 +32,7 @@ impl Reply {
         }
     }
 
-    /// The items of a list. Other replies have none.
+    /// Returns an array's items, or an empty slice for any other reply.
     pub(in crate::cli) fn items(&self) -> &[Self] {
         match self {
             Self::List(items) => items,
@@ -42,7 +40,7 @@ impl Reply {
         }
     }
 
-    /// The text after `name` in a list of names and values.
+    /// Looks up `name` in an array of alternating names and values.
     pub(in crate::cli) fn field(&self, name: &str) -> Option<&str> {
         let mut pairs = self.items().chunks_exact(2);
         pairs.find(|pair| pair[0].text() == Some(name))?[1].text()

@@ -15,48 +15,45 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 const PATH: &str = "/admin/v1/sessions/import";
-/// How long a batch is repeated while the cluster has no leader or too much to do.
+/// How long to retry while the cluster is leaderless or overloaded.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How to reach the cluster.
+/// The cluster and application to import into.
 #[derive(Clone)]
 pub(super) struct NodeAccess {
     pub(super) server: ListenerUrl,
     pub(super) api_key: String,
     pub(super) application: Option<String>,
-    /// `None` while a node runs an earlier release, which refuses these members.
+    /// `None` if a node runs an earlier release, which rejects the origin fields.
     pub(super) origin: Option<SessionsOrigin>,
 }
 
-/// Where the sessions come from.
 #[derive(Clone)]
 pub(super) struct SessionsOrigin {
-    /// The names that an earlier run may have given to the store. This run uses the first.
+    /// Identifiers that an earlier run may have used for this source. This run uses the first.
     pub(super) sources: Vec<String>,
     pub(super) database: u16,
 }
 
-/// The imported sessions that no application has changed here.
+/// The keys imported by earlier runs.
 #[derive(Default)]
 pub(super) struct UnchangedKeys {
-    /// The keys that the store must still have.
+    /// Keys that should still exist in the source.
     pub tokens: HashSet<TokenHash>,
     pub of_other_sources: u64,
 }
 
-/// A session to send.
 pub(super) struct ImportItem {
     pub(super) token: TokenHash,
     pub(super) key: Vec<u8>,
     pub(super) value: Vec<u8>,
     pub(super) ttl_ms: Option<u64>,
-    /// When it was read.
     pub(super) read_at: BootTime,
 }
 
 impl ImportItem {
-    /// The session as it is sent now: it may have waited for its turn.
+    /// Encodes the session, deducting the time spent in the queue from its TTL.
     fn sent(&self, now: BootTime) -> SessionToImport {
         let waited_ms = now.ms_since(self.read_at);
         SessionToImport {
@@ -69,7 +66,7 @@ impl ImportItem {
     }
 }
 
-/// A client of one thread.
+/// A per-thread client for import requests.
 pub(super) struct ImportSender {
     client: NodeClient,
     access: NodeAccess,
@@ -93,7 +90,7 @@ impl NodeAccess {
             ..self.request()
         };
         match self.sender().send(&request) {
-            // If the request is wrong for another reason, the node refuses the second one too.
+            // Retry without the origin. If that wasn't the problem, the retry fails too.
             Err(error) if error.problem().is_some_and(|it| it.status == 400) => {
                 self.origin = None;
                 self.position()
@@ -109,7 +106,6 @@ impl NodeAccess {
         }
     }
 
-    /// What earlier runs have imported.
     pub(super) fn imported(&self) -> Result<UnchangedKeys, CliError> {
         let mut all = UnchangedKeys::default();
         let (Some(application), Some(origin)) = (&self.application, &self.origin) else {
@@ -150,8 +146,8 @@ impl NodeAccess {
 }
 
 impl ImportSender {
-    /// Sends sessions that were read after a position. Returns what has become of each, and why the
-    /// first one was refused.
+    /// Sends sessions that were read after `read_after`. Returns each session's result and a
+    /// rejection reason, if any.
     pub(super) fn sessions(
         &self,
         read_after: &str,
@@ -187,7 +183,7 @@ impl ImportSender {
         }
     }
 
-    /// Says which keys are gone at the Redis. Returns how many sessions have ended.
+    /// Reports keys deleted from Redis and returns the number of sessions revoked.
     pub(super) fn removed(&self, keys: &[TokenHash]) -> Result<u64, CliError> {
         let keys = keys.iter().map(|key| STANDARD.encode(key.0)).collect();
         Ok(self.post(None, vec![], keys)?.removed)
@@ -231,7 +227,7 @@ impl ImportSender {
     }
 }
 
-/// A repeated request does no harm, so it is sent again while the cluster cannot answer.
+/// Retries transient failures, which is safe because import requests are idempotent.
 fn with_retries<T>(send: impl Fn() -> Result<T, CliError>) -> Result<T, CliError> {
     let deadline = Deadline::after(TIMEOUT);
     loop {

@@ -1,4 +1,4 @@
-//! Asks Sentinels for the master.
+//! Discovers the Redis master through Sentinels.
 
 use super::super::error::CliError;
 use super::address::{Endpoint, Login};
@@ -6,7 +6,7 @@ use super::redis::{Redis, unexpected};
 use super::tls::Tls;
 use std::time::Duration;
 
-/// How long to wait for a Sentinel. A dead one costs this time twice in each pass.
+/// A dead Sentinel delays each pass by twice this timeout.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Sentinels {
@@ -14,12 +14,12 @@ pub(super) struct Sentinels {
     pub(super) master_name: String,
     pub(super) login: Login,
     pub(super) tls: Option<Tls>,
-    /// The highest configuration epoch so far. A Sentinel with a lower one names a former master.
+    /// The highest config epoch seen. A Sentinel with a lower epoch reports an outdated master.
     pub(super) epoch: u64,
 }
 
 impl Sentinels {
-    /// The master in the newest configuration that any Sentinel has, and its epoch.
+    /// Returns the highest epoch that any Sentinel reports, and its master.
     pub(super) fn master(&mut self) -> Result<(u64, Endpoint), CliError> {
         let (mut masters, mut failures) = (Vec::new(), Vec::new());
         for endpoint in &self.endpoints {

@@ -1,4 +1,4 @@
-//! The connections to the servers that hold the keys.
+//! Caches one connection per source server.
 
 use super::super::error::CliError;
 use super::address::{Endpoint, Login, SENTINEL_EXAMPLE};
@@ -7,7 +7,7 @@ use super::tls::Tls;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// How long to wait for a connection, and for each piece of a reply.
+/// Applies to connecting and to each read.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Servers {
@@ -30,7 +30,8 @@ impl Servers {
         }
     }
 
-    /// Runs `work` on the connection to a server. A failure closes it: replies may still be under way.
+    /// Runs `operation` on a server's connection. A failure closes the connection, because replies
+    /// may still be in flight.
     pub(super) fn with<T>(
         &mut self,
         endpoint: &Endpoint,
@@ -59,10 +60,10 @@ impl Servers {
         })
     }
 
-    /// Logs in and chooses the database.
+    /// Authenticates and selects the database.
     fn prepare(&self, mut redis: Redis, endpoint: &Endpoint) -> Result<Redis, CliError> {
         let logged_in = redis.log_in(&self.login);
-        // A Sentinel may refuse the password of the Redis, and still say what it is.
+        // A Sentinel may reject the Redis password but still report its role.
         let role = match logged_in {
             Ok(()) | Err(CliError::Refused(_)) => redis.role(),
             Err(error) => return Err(self.with_tls_advice(error)),
@@ -81,7 +82,7 @@ impl Servers {
         Ok(redis)
     }
 
-    /// In TLS 1.3, a client learns only with the first reply that its certificate was refused.
+    /// In TLS 1.3, a rejected client certificate is reported only on the first read.
     fn with_tls_advice(&self, error: CliError) -> CliError {
         let advice = match self.tls {
             Some(_) => "if it requires a client certificate, check --redis-certificate-file",

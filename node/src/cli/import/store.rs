@@ -1,8 +1,8 @@
 //! Lists all keys in the source store, even while slots migrate and servers fail over.
 //!
 //! `SCAN` returns every key that stays on a server, but it can miss a key that moves. A pass
-//! therefore consists of rounds. A slot is complete if it has the same holder before and after a
-//! round, and the next round scans the holders of the remaining slots.
+//! therefore consists of rounds. A slot is complete if its assignment is the same before and after
+//! a round, and the next round scans the servers of the remaining slots.
 
 use super::super::Console;
 use super::super::error::CliError;
@@ -21,15 +21,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How many keys the Redis looks at for one reply.
 const SCAN_COUNT: &str = "1000";
-/// How many values are asked for at once. They may have a megabyte each.
+/// Maximum values per pipeline. Each can be up to a megabyte.
 const VALUES_AT_ONCE: usize = 200;
-/// A pass begins again after a failure of the Redis: for this long, and at least this often.
+/// A failed pass is retried until this much time has passed and [`RETRIES_MIN`] is reached.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const RETRIES_MIN: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(250);
-/// The most rounds of one attempt.
+/// Maximum rounds per attempt.
 const ROUNDS_MAX: u32 = 50;
 
 pub(super) struct SourceStore {
@@ -38,36 +37,33 @@ pub(super) struct SourceStore {
     database: u16,
     pattern: String,
     masters: usize,
-    /// The last warning about the servers.
     warning: Option<String>,
     progress: ScanProgress,
-    /// The failures in this pass, and when to give up.
+    /// This pass's failure count and retry deadline.
     failures: Option<(u32, Deadline)>,
 }
 
-/// How far an attempt has come.
 #[derive(Default)]
 struct ScanProgress {
     rounds: u32,
-    /// The slots that are not complete, with their holders at the start of the round.
+    /// Incomplete slots and their assignments at the start of the round.
     open_slots: Vec<(usize, Rc<SlotHolder>)>,
-    /// The servers of this round that are left, last one first.
+    /// The servers left to scan in this round, in reverse order.
     waiting: Vec<Endpoint>,
     scan: Option<SourceScan>,
 }
 
-/// The scan of one server.
 struct SourceScan {
     endpoint: Endpoint,
-    /// `None` at the end.
+    /// `None` once the scan is complete.
     cursor: Option<String>,
-    /// Listed, and not read yet.
+    /// Keys whose values have not been read yet.
     keys: Vec<Vec<u8>>,
 }
 
 impl SourceStore {
     /// # Errors
-    /// When some keys have no reachable server.
+    /// If some keys have no reachable server.
     pub(super) fn connect(
         address: RedisAddress,
         sentinel_login: Login,
@@ -113,7 +109,6 @@ impl SourceStore {
         }
     }
 
-    /// How many masters share the keys.
     pub(super) fn masters(&self) -> usize {
         self.masters
     }
@@ -127,7 +122,7 @@ impl SourceStore {
         (self.progress, self.failures) = (ScanProgress::default(), None);
     }
 
-    /// The next keys of the pass, or `None` when it is complete. A key may come more than once.
+    /// Returns the next page, or `None` when the pass is complete. Keys may repeat.
     pub(super) fn next_page(
         &mut self,
         console: &mut Console<'_>,
@@ -204,7 +199,7 @@ impl ScanProgress {
                 "the Redis Cluster's slots are migrating faster than they can be read".to_owned(),
             ));
         }
-        // The target of a migration is scanned after the owner, so a moving key meets one of the scans.
+        // Scan migration targets after owners, so that at least one scan sees each migrating key.
         let holders = || self.open_slots.iter().map(|(_, holder)| holder);
         let owners: BTreeSet<_> = holders().map(|it| &it.owner).collect();
         let targets: BTreeSet<_> = holders().filter_map(|it| it.target.as_ref()).collect();
@@ -243,7 +238,7 @@ impl SourceScan {
 mod tests {
     use super::*;
 
-    /// Begins a round with slots of an owner and a target. Returns the servers in the order of the scans.
+    /// Begins a round with these `(owner, target)` slots and returns the ports in scan order.
     fn round(progress: &mut ScanProgress, slots: [(u16, Option<u16>); 2]) -> Vec<u16> {
         let at = |port| Endpoint {
             host: "old".to_owned(),

@@ -19,13 +19,13 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(in crate::cli) struct Tls {
     config: Arc<ClientConfig>,
-    /// The hosts that the operator has named. Redis announces IP addresses, which certificates often
-    /// lack, so a certificate for one of these hosts is valid for every server.
+    /// The hosts in the Redis URL. Redis announces IP addresses, which certificates often lack, so
+    /// a certificate for one of these hosts is accepted from any server.
     given_hosts: Vec<String>,
 }
 
 impl Tls {
-    /// `None` for an address without TLS.
+    /// Returns `None` if the address does not use TLS.
     pub(super) fn for_address(
         address: &RedisAddress,
         args: &ImportArgs,
@@ -44,7 +44,8 @@ impl Tls {
         Ok(None)
     }
 
-    /// Without a certificate of the client. `None` if the CAs of the system cannot be used.
+    /// Creates a connector without a client certificate. Returns `None` if the system's CAs are
+    /// unavailable.
     pub(in crate::cli) fn trusting(trust: &ServerTrust) -> Option<Self> {
         Some(Self {
             config: Arc::new(with_roots(trust).ok()?.with_no_client_auth()),

@@ -10,18 +10,16 @@ use curfew_values::StoredHash;
 use std::collections::BTreeMap;
 use std::slice;
 
-/// How often a key may be redirected.
 const REDIRECTS_MAX: usize = 16;
 /// A hash with this many fields can't be a session, so it isn't read.
 const HASH_FIELDS_MAX: i64 = 10_000;
 
-/// Keys, and what they hold.
 pub(super) type Page = Vec<(Vec<u8>, SourceValue)>;
 
 pub(super) enum SourceValue {
     Text {
         value: Vec<u8>,
-        /// `None`: the key does not expire.
+        /// `None` if the key does not expire.
         ttl_ms: Option<u64>,
         read_at: BootTime,
     },
@@ -29,15 +27,15 @@ pub(super) enum SourceValue {
     OfType(String),
 }
 
-/// Where to ask for a key.
+/// The server to read a key from.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ValueRoute {
     endpoint: Endpoint,
-    /// Whether the server imports the slot. Then each command needs `ASKING` before it.
+    /// Set if the server is importing the slot, so each command must be preceded by `ASKING`.
     is_asking: bool,
 }
 
-/// Reads keys that a server has listed. Leaves out those that have expired or were deleted since.
+/// Reads the values of scanned keys, skipping keys that no longer exist.
 pub(super) fn read(
     servers: &mut Servers,
     endpoint: &Endpoint,
@@ -93,7 +91,7 @@ impl ValueRoute {
         }
     }
 
-    /// Replaces each refusal of `GET` by the hash under its key, as one value. Keys of other types keep it.
+    /// Replaces each `WRONGTYPE` reply for a hash with the encoded hash.
     fn with_hashes(
         &self,
         servers: &mut Servers,
@@ -133,7 +131,7 @@ impl ValueRoute {
         })
     }
 
-    /// What the replies to `GET` and `PTTL` say about a key.
+    /// Interprets a key's `GET` and `PTTL` replies.
     fn value(
         &self,
         servers: &mut Servers,
@@ -169,7 +167,7 @@ impl ValueRoute {
     }
 }
 
-/// The reply that `GET` would give if the hash were stored as Curfew stores it.
+/// Encodes an `HGETALL` reply in Curfew's hash format.
 fn hash_as_value(reply: Reply) -> Reply {
     let Reply::List(parts) = reply else {
         return reply;

@@ -16,20 +16,19 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 pub(super) struct FoundNode {
-    /// Its process, if it was started by hand and runs.
+    /// Set if the node is running and was started manually.
     pub(super) pid: Option<i32>,
-    /// Its working directory.
     pub(super) directory: PathBuf,
     pub(super) data_dir: PathBuf,
     pub(super) environment: Vec<(OsString, OsString)>,
     pub(super) settings: SettingsDocument,
-    /// Whether those are the settings of the service already.
+    /// Whether `settings` already come from the service's configuration file.
     pub(super) is_taken: bool,
-    /// How to start it by hand, for people.
+    /// Human-readable instructions for starting the node manually.
     pub(super) start: String,
 }
 
-/// A process of `curfew serve` or `curfew join`.
+/// A running `curfew serve` or `curfew join` process.
 struct NodeProcess {
     pid: i32,
     directory: PathBuf,
@@ -38,7 +37,7 @@ struct NodeProcess {
     args: ServeArgs,
 }
 
-/// `None` if the package asks, and no node runs.
+/// Returns `None` if called from the package installer while no node is running.
 pub(super) fn find(args: &InstallArgs) -> Result<Option<FoundNode>, CliError> {
     let here = std::env::current_dir().unwrap_or_else(|_| "/".into());
     let mut running: Vec<_> = system::processes()
@@ -69,7 +68,7 @@ pub(super) fn find(args: &InstallArgs) -> Result<Option<FoundNode>, CliError> {
     }
 }
 
-/// `None` for the service, and for any other program.
+/// Returns `None` unless the process is a node running outside the service.
 fn read_process(pid: i32) -> Option<NodeProcess> {
     let folder = process_folder(pid);
     let words = |name: &str| {
@@ -151,7 +150,8 @@ fn from_process(process: &NodeProcess, args: &InstallArgs) -> Result<FoundNode, 
             "is run by a service manager that would restart it: disable and stop it there, then run this command again with the node's flags",
         );
     }
-    // Root copies the files that the settings name, so the node of just any user must not choose them.
+    // Root copies the files that the settings refer to, so the settings must come from a trusted
+    // user.
     let user = owner_of(&process_folder(*pid)).ok().map(|it| it.0);
     let trusted = [Some((0, 0)), caller_of_sudo(), system::service_user()];
     if args.from_package && !trusted.iter().flatten().any(|it| Some(it.0) == user) {
@@ -180,7 +180,7 @@ fn from_process(process: &NodeProcess, args: &InstallArgs) -> Result<FoundNode, 
     })
 }
 
-/// Whether the unit of a process would start it again, now or at the next boot.
+/// Whether systemd would start the process again, now or at the next boot.
 fn is_restarted(pid: i32) -> bool {
     let groups = fs::read_to_string(process_folder(pid).join("cgroup")).unwrap_or_default();
     let unit = groups
@@ -196,14 +196,14 @@ fn is_restarted(pid: i32) -> bool {
     unit.is_some_and(|unit| is_transient(unit).as_deref() != Ok("yes"))
 }
 
-/// A node that does not run by hand: the service itself, or one that is stopped.
+/// Finds a node that is stopped or already runs as the service.
 fn stopped(args: &InstallArgs, here: &Path, running: &str) -> Result<FoundNode, CliError> {
     let serve = args.serve.of_local_node()?;
     let (mut flags, mut environment) = (serve.flags(), std::env::vars_os().collect::<Vec<_>>());
     let data_dir = data_dir(&SettingsDocument::gather(&flags, &environment, here)?, here);
     let record = Record::read().map_err(CliError::Failed)?;
     let has_system_file = flags.config.as_deref() == Some(Path::new(SYSTEM_FILE));
-    // An installation that was killed has the only copy of the node's flags.
+    // After an interrupted installation, the system file holds the only copy of the node's flags.
     let was_interrupted =
         record.iter().any(|it| it.data_dir == data_dir) && Path::new(SYSTEM_FILE).exists();
     if was_interrupted {
@@ -218,7 +218,7 @@ fn stopped(args: &InstallArgs, here: &Path, running: &str) -> Result<FoundNode, 
             CliError::Failed(format!("{} cannot be used: {error}", place.display()))
         })?;
     }
-    // The data has arrived, and only the rest of its old directory is left.
+    // An interrupted installation may already have moved the data.
     let has_arrived = was_interrupted && !moving::has_store(&data_dir);
     let data_dir = if has_arrived {
         DATA_DIR.into()

@@ -20,7 +20,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Below this id are the users of the system.
+/// Lower UIDs belong to system users.
 const FIRST_PERSON_UID: u32 = 1_000;
 
 pub(super) fn plan(node: &FoundNode, args: &InstallArgs) -> Result<Plan, CliError> {
@@ -172,13 +172,14 @@ pub(super) fn plan(node: &FoundNode, args: &InstallArgs) -> Result<Plan, CliErro
     Ok(plan)
 }
 
-/// The file system that has a path, or would have it.
+/// Returns the device ID of `path` or its nearest existing ancestor.
 fn device_of(path: &Path) -> Option<u64> {
     path.ancestors()
         .find_map(|it| Some(fs::metadata(it).ok()?.dev()))
 }
 
-/// Whether the service runs with older files than those on the disk, as after a killed installation.
+/// Whether the service's files have changed since it started, such as after an interrupted
+/// installation.
 fn has_newer_settings() -> bool {
     let started = system::property("MainPID")
         .parse()
@@ -213,7 +214,7 @@ pub(super) fn member_file(data_dir: &Path) -> Result<PathBuf, CliError> {
     file.ok_or_else(|| CliError::Usage("the data directory cannot be /".to_owned()))
 }
 
-/// The unit of the package, or one of an administrator, stays as it is.
+/// Installs the binary and unit, unless the package or an administrator has provided a unit.
 fn plan_unit(plan: &mut Plan) -> Result<(), CliError> {
     let has_other_unit = Path::new(UNIT_FILE).exists() || Path::new(PACKAGE_UNIT_FILE).exists();
     if has_other_unit && !layout::is_marked(UNIT_FILE) {
@@ -243,7 +244,7 @@ fn plan_unit(plan: &mut Plan) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns whether other data must make way.
+/// Returns whether another node's data must be moved aside.
 fn check_other_node(
     node: &FoundNode,
     data_dir: &Path,
@@ -272,7 +273,6 @@ fn check_other_node(
     }
 }
 
-/// Whether the user of the service gets to a path.
 fn is_reachable(path: &Path) -> bool {
     let is_open = |folder: &Path| {
         fs::metadata(folder).is_ok_and(|it| it.mode() & 0o001 != 0) || Owner::Service.owns(folder)
@@ -313,8 +313,8 @@ fn backup_place(
     )))
 }
 
-/// The service gets the directory only if no other program needs it. Returns the user id that the
-/// service must have, because other machines share the directory.
+/// Checks that the service can take ownership of the backup directory. If other machines share it,
+/// returns the UID that the service user must have.
 fn check_backup_folder(folder: &Path, node_owner: OwnerIds) -> Result<Option<u32>, CliError> {
     let Ok((uid, _)) = owner_of(folder) else {
         return Ok(None);

@@ -13,12 +13,12 @@ pub(super) const PROGRAM: &str = "/usr/local/bin/curfew";
 /// The binary and the unit that the Debian package installs.
 pub(super) const PACKAGE_PROGRAM: &str = "/usr/bin/curfew";
 pub(super) const PACKAGE_UNIT_FILE: &str = "/usr/lib/systemd/system/curfew.service";
-/// The first line of both files for systemd. The package's postinst looks for it too.
+/// The first line of the generated unit and drop-in. The package's postinst also checks for it.
 pub(super) const MARK: &str =
     "# Written by `curfew service install`. For changes, use `systemctl edit curfew`.";
 
 const UNIT_TEXT: &str = include_str!("../../../../configs/debian/curfew.service");
-/// What the unit hides from the node.
+/// Directories that the unit's sandbox hides from the node.
 const HIDDEN: [&str; 6] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp", "/dev"];
 
 pub(super) fn unit_text(program: &str) -> String {
@@ -29,8 +29,8 @@ pub(super) fn unit_text(program: &str) -> String {
     lines.join("\n").replace(PACKAGE_PROGRAM, program)
 }
 
-/// Lets the node write to further paths. It waits for the volume of its data. It starts without that
-/// of its backups, and reports that.
+/// Renders the drop-in that grants write access to `writable`. The service waits for its data
+/// volume, but starts even if the backup volume is missing.
 pub(super) fn paths_text(data_dir: &Path, writable: &[PathBuf]) -> String {
     let word = |prefix: &str, path: &Path| {
         let text = path
@@ -55,7 +55,7 @@ pub(super) fn is_hidden(path: &Path) -> bool {
     HIDDEN.iter().any(|hidden| path.starts_with(hidden))
 }
 
-/// Whether this command has written a file for systemd.
+/// Whether `curfew service install` wrote this file.
 pub(super) fn is_marked(file: &str) -> bool {
     std::fs::read_to_string(file).is_ok_and(|text| text.starts_with(MARK))
 }

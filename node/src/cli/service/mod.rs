@@ -1,8 +1,8 @@
 //! `curfew service install|uninstall`: converts a manually started node into a systemd service, and
 //! back.
 //!
-//! `found` locates the node. `install` and `uninstall` plan the steps without changing anything.
-//! `steps` performs each step and knows how to undo it.
+//! `discovery` locates the node. `install` and `uninstall` plan the steps without changing
+//! anything. `steps` performs each step and knows how to undo it.
 
 mod found;
 mod install;
@@ -54,13 +54,13 @@ pub(super) fn run(console: &mut Console<'_>, verb: &ServiceVerb) -> Result<(), C
     carry_out(console, &plan, args)
 }
 
-/// From now on, Ctrl-C or a lost SSH connection does not leave the node stopped.
+/// Prevents Ctrl-C or a dropped SSH connection from leaving the node stopped.
 fn outlast_the_terminal() -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()?;
     let _inside = runtime.enter();
-    // tokio never restores the default action.
+    // Tokio keeps its signal handlers installed after the listeners are dropped.
     signal(SignalKind::interrupt()).map(drop)?;
     signal(SignalKind::hangup()).map(drop)
 }

@@ -14,9 +14,9 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 const HEADER: &str = "FORMAT";
-/// In the new directory, while the copy is not yet the node's data.
+/// The destination's header while the copy is in progress.
 const MOVING: &str = "FORMAT.moving";
-/// In the old directory: a link to the new one, from before the old header is renamed.
+/// A symlink from the source to the destination, created before the source's header is renamed.
 const TARGET: &str = "FORMAT.target";
 const MOVED: &str = "FORMAT.moved";
 
@@ -24,7 +24,7 @@ pub(super) fn has_store(data_dir: &Path) -> bool {
     data_dir.join(HEADER).exists()
 }
 
-/// Whether a move may put its data here.
+/// Whether the directory is missing, is empty, or holds only an incomplete copy.
 pub(super) fn is_free(data_dir: &Path) -> bool {
     data_dir.join(MOVING).exists()
         || entries(data_dir).map_or(!data_dir.exists(), |it| it.is_empty())
@@ -40,7 +40,7 @@ pub(super) fn move_data(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// `between` runs after each step, so that a test can stop there.
+/// `after_step` lets tests interrupt the move.
 fn copy_and_delete(
     from: &Path,
     to: &Path,
@@ -92,7 +92,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     File::open(to)?.sync_all()
 }
 
-/// Undoes or finishes a move out of this directory that was killed.
+/// Completes or rolls back an interrupted move out of `from`.
 pub(super) fn recover(from: &Path) -> io::Result<()> {
     let Ok(to) = fs::read_link(from.join(TARGET)) else {
         return Ok(());
@@ -109,7 +109,7 @@ pub(super) fn recover(from: &Path) -> io::Result<()> {
     remove(&from.join(TARGET))
 }
 
-/// Deletes the old files. The directory itself stays if it is the root of a file system.
+/// Deletes the source directory, or only its contents if it is a mount point.
 fn delete(from: &Path) -> io::Result<()> {
     let is_mark = |name: &&OsString| name.as_bytes().starts_with(HEADER.as_bytes());
     entries(from)?
@@ -121,7 +121,7 @@ fn delete(from: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Deletes all in a directory, and a mark last.
+/// Empties a directory, removing `marker` last.
 fn clear(folder: &Path, mark: &str) -> io::Result<()> {
     let mut names = entries(folder)?;
     names.sort_by_key(|name| name == mark);

@@ -22,7 +22,8 @@ pub(super) fn check(config: &Path, data_dir: &Path) -> Result<Option<&'static st
     };
     let is_obstacle = |finding: &&Finding| {
         let is = |check: Check| finding.name == check.name();
-        // Three members have none to spare, however an earlier release words the finding.
+        // A three-node cluster can't lose a second member, regardless of how an earlier release
+        // words the finding.
         finding.forbids_restart()
             || nodes.len() > 1 && is(Check::NoLeader)
             || nodes.len() == 3 && (is(Check::NodeDown) || is(Check::NodeStopping))

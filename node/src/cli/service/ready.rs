@@ -14,11 +14,12 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A node stops within 10 s after its `shutdown_delay_seconds`.
 const STOP_MAX: Duration = Duration::from_secs(120);
-/// A large node loads for longer, and one without a majority is never ready. Both count as started.
+/// Exceeding this is not an error, because a large node loads slowly and a node without a quorum
+/// never becomes ready.
 const READY_MAX: Duration = Duration::from_secs(30);
 
 pub(super) fn stop_process(pid: i32, data_dir: &Path) -> Result<(), String> {
-    // The operator may have stopped it meanwhile, and another program may have its id.
+    // The node may have exited in the meantime, and its PID may have been reused.
     if let Some(process) =
         Pid::from_raw(pid).filter(|_| data_dir_of(pid).as_deref() == Some(data_dir))
     {
@@ -26,7 +27,7 @@ pub(super) fn stop_process(pid: i32, data_dir: &Path) -> Result<(), String> {
             .map_err(|error| format!("process {pid} cannot be stopped: {error}"))?;
     }
     let deadline = Deadline::after(STOP_MAX);
-    // The last file that a process closes shows that its ports are free too.
+    // Once the process has no open file descriptors, its ports are free too.
     let has_files = || {
         std::fs::read_dir(system::process_folder(pid).join("fd"))
             .is_ok_and(|mut it| it.next().is_some())
@@ -44,11 +45,12 @@ pub(super) fn stop_process(pid: i32, data_dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns whether the node is ready. It is an error if its process has ended.
+/// Returns whether the node became ready, or an error if its process exited.
 pub(super) fn wait_for_service() -> Result<bool, String> {
     let (deadline, pid) = (Deadline::after(READY_MAX), property("MainPID"));
     loop {
-        // Another node may answer at the same port. This one opens its data only when it has its ports.
+        // Another node could be responding on the same port. An open data directory proves that
+        // this process has bound its ports.
         let is_ready = pid.parse().ok().and_then(data_dir_of).is_some() && answers_ready();
         if pid == "0" || property("MainPID") != pid {
             let _ = system::run("journalctl", &["--sync"]);

@@ -8,14 +8,14 @@ pub(super) const RECORD_FILE: &str = "/etc/curfew/service.json";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// The data directory before the installation, and its owner.
+    /// The data directory before installation.
     pub(super) data_dir: PathBuf,
     pub(super) owner: OwnerIds,
-    /// How to start the node by hand, for people.
+    /// Human-readable instructions for starting the node manually.
     pub(super) start: String,
-    /// The backup directory that the node had, if its owner was the same.
+    /// The node's backup directory, if it also belonged to `owner`.
     pub(super) backups: Option<PathBuf>,
-    /// The copy of the settings file that the installation has replaced.
+    /// The saved copy of the settings file that the installation replaced.
     pub(super) earlier_settings: Option<PathBuf>,
 }
 

@@ -11,7 +11,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-/// Each setting that names a file, and the name of its copy.
+/// Settings that refer to a file, and the name to copy each file to.
 const FILES: [(&str, &str); 10] = [
     ("cluster.secret_file", "cluster.secret"),
     ("cluster.root_key_file", "root.key"),
@@ -25,7 +25,7 @@ const FILES: [(&str, &str); 10] = [
     (CREDENTIALS, "s3.credentials"),
 ];
 const CREDENTIALS: &str = "backup.s3_credentials_file";
-/// Variables that change what a node does, and have no setting.
+/// Environment variables that affect a node but have no equivalent setting.
 const OTHER_VARIABLES: [&str; 8] = [
     "CURFEW_ROOT_KEY",
     "HTTPS_PROXY",
@@ -37,7 +37,7 @@ const OTHER_VARIABLES: [&str; 8] = [
     "MIMALLOC_ALLOW_THP",
 ];
 
-/// The key of a setting, where the content of its file comes from, and that content.
+/// A setting's key, a description of the file's source, and the file's contents.
 type Content = (&'static str, String, Vec<u8>);
 
 pub(super) struct SettingsPlanner<'a> {
@@ -47,7 +47,7 @@ pub(super) struct SettingsPlanner<'a> {
 }
 
 impl SettingsPlanner<'_> {
-    /// Returns where the settings file that was there before is kept.
+    /// Returns the path of the saved previous settings file, if any.
     pub(super) fn plan(
         mut self,
         data_dir: &Path,
@@ -117,7 +117,8 @@ impl SettingsPlanner<'_> {
         Ok(self.write(file, text))
     }
 
-    /// A file with another content may have the only copy of a secret, so it stays under another name.
+    /// Saves any different existing file under another name, because it may be the only copy of a
+    /// secret.
     fn write(&mut self, file: NewFile, text: String) -> Option<PathBuf> {
         let old = NewFile::read(&file.path)
             .ok()
@@ -142,7 +143,8 @@ impl SettingsPlanner<'_> {
         kept
     }
 
-    /// Turns the `AWS_` variables of this command, or else of the node, into settings. Returns the credentials.
+    /// Converts `AWS_` variables to settings, preferring this command's environment over the
+    /// node's. Returns the credentials file.
     fn take_bucket_variables(&mut self) -> Result<Option<Content>, CliError> {
         let environment: Vec<_> = std::env::vars_os()
             .chain(self.node.environment.iter().cloned())
@@ -176,7 +178,7 @@ impl SettingsPlanner<'_> {
             .map(str::to_owned);
         if let Some(file) = named.or_else(|| variable(&["AWS_SHARED_CREDENTIALS_FILE"])) {
             let (source, bytes) = read(&self.node.directory.join(file))?;
-            // The service needs one profile, and reads it as the default one.
+            // Copy only the selected profile, as `[default]`.
             let header = format!(
                 "[{}]",
                 variable(&["AWS_PROFILE"]).unwrap_or_else(|| "default".to_owned())
@@ -217,7 +219,7 @@ impl SettingsPlanner<'_> {
     }
 }
 
-/// The name of a file for people, and its content.
+/// Returns the file's display path and contents.
 fn read(path: &Path) -> Result<(String, Vec<u8>), CliError> {
     let source = path.components().collect::<PathBuf>().display().to_string();
     match fs::read(path) {
@@ -228,7 +230,7 @@ fn read(path: &Path) -> Result<(String, Vec<u8>), CliError> {
     }
 }
 
-/// `FILE.ending`, or with a number if that exists.
+/// Returns `path` with `suffix` appended, plus a number if that name is taken.
 pub(super) fn free_name(path: &Path, ending: &str) -> PathBuf {
     let numbered = (2..).map(|number: u32| format!("{ending}-{number}"));
     let mut names = std::iter::once(ending.to_owned())

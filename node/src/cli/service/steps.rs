@@ -17,19 +17,17 @@ use std::process::Command;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
-    /// After a failure, these run last, in reverse order.
+    /// Steps that run at the end of a rollback, in reverse order.
     pub(super) last_undo: Vec<Step>,
     pub(super) warnings: Vec<String>,
-    /// What to say after the last step.
     pub(super) result: String,
 }
 
-/// The user of the service may not exist when a step is planned.
+/// A file owner, resolved lazily because the service user may not exist at planning time.
 #[derive(Clone, Copy)]
 pub(super) enum Owner {
     Ids(OwnerIds),
     Service,
-    /// Root, with the group of the service.
     RootAndGroup,
 }
 
@@ -45,15 +43,15 @@ pub(super) struct NewFile {
 
 #[derive(Clone)]
 pub(super) enum Step {
-    /// With the user id to take, if any.
+    /// Creates the service user, optionally with a specific UID.
     AddUser(Option<u32>),
-    /// With what to tell the operator, if anything.
+    /// Writes a file. The description, if any, appears in the printed plan.
     Write(NewFile, Option<String>),
     /// Deletes a file, or a directory if it is empty.
     Remove(PathBuf),
-    /// Creates a directory if it is missing, and gives it to an owner.
+    /// Changes a directory's owner, creating the directory if needed.
     Give(PathBuf, Owner),
-    /// Tries the written settings with the data in this directory.
+    /// Validates the new settings against this data directory.
     CheckSettings(PathBuf),
     /// Fails if the cluster's quorum depends on the running node that has this data directory.
     CheckQuorum(PathBuf),
@@ -64,7 +62,7 @@ pub(super) enum Step {
     },
     Move(PathBuf, PathBuf),
     Reload,
-    /// A verb of systemctl for the unit.
+    /// Runs `systemctl` on the unit with this verb.
     Service(&'static str),
     WaitForService,
     Say(String),
@@ -89,7 +87,7 @@ impl Owner {
 }
 
 impl NewFile {
-    /// The file as it is now.
+    /// Captures an existing file's contents, mode, and owner.
     pub(super) fn read(path: &Path) -> io::Result<Self> {
         let found = fs::metadata(path)?;
         let owner = Owner::Ids((found.uid(), found.gid()));
@@ -103,7 +101,7 @@ impl NewFile {
 }
 
 impl Plan {
-    /// Writes a file, unless it is there like that.
+    /// Adds a write step, unless the file already has these contents and owner.
     pub(super) fn write(&mut self, file: NewFile, text: Option<String>) {
         let is_same =
             |old: NewFile| old.bytes == file.bytes && old.owner.ids().ok() == file.owner.ids().ok();
@@ -242,7 +240,8 @@ fn write(file: &NewFile, undo: &mut Vec<Step>) -> io::Result<()> {
     Ok(())
 }
 
-/// The mode does not follow the umask, because the service must pass through.
+/// Creates missing directories with mode 0755 regardless of the umask, so that the service can
+/// traverse them.
 fn create_folder(path: &Path, undo: &mut Vec<Step>) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -259,7 +258,7 @@ fn give(path: &Path, owner: Owner, undo: &mut Vec<Step>) -> io::Result<()> {
         create_folder(path, undo)?;
     }
     let before = files::owner_of(path)?;
-    // If not even the directory can get another owner, nothing has changed.
+    // Try the directory alone first, so that a failure leaves nothing to undo.
     let (uid, gid) = owner.ids()?;
     std::os::unix::fs::lchown(path, None, Some(gid))?;
     undo.push(Step::Give(path.to_owned(), Owner::Ids(before)));
@@ -270,11 +269,11 @@ fn move_data(from: &Path, to: &Path, undo: &mut Vec<Step>) -> io::Result<()> {
     let owner = files::owner_of(from)?;
     moving::move_data(from, to).inspect_err(|_| drop(moving::recover(from)))?;
     undo.push(Step::Move(to.to_owned(), from.to_owned()));
-    // A copy belongs to root.
+    // A move across file systems leaves the files owned by root.
     files::give(to, owner)
 }
 
-/// Finds mistakes while the node still runs.
+/// Catches configuration errors before the node is stopped.
 fn check_settings(data_dir: &Path) -> Result<(), String> {
     let flags = Flags {
         config: Some(SYSTEM_FILE.into()),

@@ -7,12 +7,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Runs a program, and returns what it printed.
+/// Runs a command and returns its trimmed standard output.
 pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let failed = |why: &str| format!("`{program} {}` failed: {why}", arguments.join(" "));
     let output = Command::new(program)
         .args(arguments)
-        // `su` leaves out the folders with the programs of root.
+        // Under `su`, PATH may lack the sbin directories.
         .env(
             "PATH",
             "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
@@ -26,12 +26,12 @@ pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     }
 }
 
-/// A property of the unit; empty if systemd does not say.
+/// Returns an empty string if the query fails.
 pub(super) fn property(name: &str) -> String {
     run("systemctl", &["show", "--value", "--property", name, UNIT]).unwrap_or_default()
 }
 
-/// Whether the service runs, or systemd tries to start it.
+/// Whether the service is running or starting.
 pub(super) fn is_started() -> bool {
     matches!(&*property("ActiveState"), "active" | "activating")
 }
@@ -40,7 +40,7 @@ pub(super) fn is_enabled() -> bool {
     property("UnitFileState") == "enabled"
 }
 
-/// `None` until the user of the service exists.
+/// Returns `None` if the service user does not exist yet.
 pub(super) fn service_user() -> Option<OwnerIds> {
     let id = |flag| run("id", &[flag, USER]).ok()?.parse().ok();
     id("-u").zip(id("-g"))
@@ -54,7 +54,8 @@ pub(super) fn process_folder(pid: i32) -> PathBuf {
     Path::new("/proc").join(pid.to_string())
 }
 
-/// The processes that have the files and the network of this one. That leaves out containers.
+/// Lists processes that share this one's root directory and network namespace, which excludes
+/// containers.
 pub(super) fn processes() -> Vec<i32> {
     let world = |folder: &Path| {
         ["root/", "ns/net"].map(|it| {
@@ -70,7 +71,7 @@ pub(super) fn processes() -> Vec<i32> {
         .collect()
 }
 
-/// The data directory whose lock a process has open.
+/// Returns the data directory whose lock file the process has open.
 pub(super) fn data_dir_of(pid: i32) -> Option<PathBuf> {
     let open = fs::read_dir(process_folder(pid).join("fd")).ok()?.flatten();
     let mut files = open.filter_map(|it| fs::read_link(it.path()).ok());

@@ -1,4 +1,4 @@
-//! Plans the removal of the service. No step deletes data, a secret or a setting.
+//! Plans the removal of the service. No step deletes data, secrets, or settings.
 
 use super::install::member_file;
 use super::layout::{self, DATA_DIR, PATHS_FILE, SETTINGS_FOLDER, UNIT_FILE, USER};
@@ -109,7 +109,6 @@ fn give_back(plan: &mut Plan, record: &Record) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether the settings of the service name the directory to which an installation moves the data.
 fn is_in_default_place() -> bool {
     let node = curfew_server::config::LocalNode::find(Some(Path::new(SYSTEM_FILE)));
     node.is_ok_and(|it| it.data_dir == Path::new(DATA_DIR))

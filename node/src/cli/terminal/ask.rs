@@ -5,16 +5,14 @@ use crate::cli::error::CliError;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use std::io::{self, BufRead as _, BufReader, Read as _};
 
-/// The longest secret that is read from a terminal, bytes. The terminal's own limit for a line is
-/// shorter.
+/// Larger than the terminal's own line limit.
 const HIDDEN_MAX_BYTES: u64 = 16 * 1024;
-/// The longest reply that is read, bytes.
 const ANSWER_MAX_BYTES: u64 = 64;
 
-/// Asks for a secret; the terminal does not show what the user types.
+/// Prompts for a secret without echoing it.
 ///
 /// # Errors
-/// The terminal cannot hide the input, or the user typed nothing.
+/// If echo cannot be disabled, or the input is empty.
 pub(crate) fn hidden(console: &mut Console<'_>, what: &str) -> Result<String, CliError> {
     let failed = |error: io::Error| {
         CliError::Usage(format!(
@@ -57,7 +55,7 @@ impl Drop for Hidden {
 /// Asks for confirmation; only `yes` confirms.
 ///
 /// # Errors
-/// The user typed something else, or nothing.
+/// If the user types anything else.
 pub(crate) fn confirm(console: &mut Console<'_>, what: &str) -> Result<(), CliError> {
     console.note(&format!("{what}\nType yes to continue:"));
     let mut answer = Vec::new();

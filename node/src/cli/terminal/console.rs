@@ -4,7 +4,6 @@ use super::show;
 use crate::cli::error::{CliError, ErrorFormat};
 use std::io::{self, IsTerminal as _, Read, Write};
 
-/// The streams that a command reads and writes.
 pub(crate) struct Console<'a> {
     pub(crate) out: &'a mut dyn Write,
     pub(crate) err: &'a mut dyn Write,
@@ -17,8 +16,7 @@ impl Console<'_> {
     /// Prints the result of the command.
     ///
     /// # Errors
-    /// [`CliError::ReaderGone`] if the reader has closed the pipe; [`CliError::Failed`] if writing
-    /// fails. Neither undoes what the command has done.
+    /// If the reader has closed the pipe, or the write fails. Neither undoes the command's effects.
     pub(crate) fn print(&mut self, text: &str) -> Result<(), CliError> {
         let written =
             writeln!(self.out, "{}", text.trim_end_matches('\n')).and_then(|()| self.out.flush());
@@ -28,7 +26,7 @@ impl Console<'_> {
         })
     }
 
-    /// Prints a page of a list, and says how to get the next one.
+    /// Prints one page of a list, with a hint if there are more.
     pub(crate) fn print_page(
         &mut self,
         table: &str,
@@ -48,7 +46,7 @@ impl Console<'_> {
         self.note(format.text(error).trim_end());
     }
 
-    /// Prints a message to standard error, besides the result.
+    /// Prints a message to standard error.
     pub(crate) fn note(&mut self, text: &str) {
         // Ignore the failure: a closed standard error must not stop the command.
         let _ = writeln!(self.err, "{text}");
@@ -57,7 +55,7 @@ impl Console<'_> {
 
 /// The standard input of a command.
 pub(crate) trait Input: Read {
-    /// Whether a person can read questions and type replies.
+    /// Whether the user can be prompted.
     fn is_interactive(&self) -> bool {
         false
     }

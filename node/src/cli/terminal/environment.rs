@@ -14,7 +14,6 @@ use std::path::Path;
 
 const CA_VARIABLE: &str = "CURFEW_CA_FILE";
 
-/// What a command prints about a connection.
 pub(crate) struct Environment {
     /// For standard output.
     pub(crate) lines: String,
@@ -23,8 +22,8 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    /// Also saves the CA in `directory`. A failure is only a note: the lines may have an API key that
-    /// cannot be shown again.
+    /// Formats the variables and saves the CA in `directory`. A failure to save is only a warning,
+    /// because the output may contain an API key that cannot be shown again.
     pub(crate) fn prepare(connection: &ConnectionShape, directory: &Path) -> Self {
         let mut notes = Vec::new();
         let pem = connection.ca_pem.as_deref();
@@ -51,7 +50,7 @@ impl Environment {
     }
 }
 
-/// The value of a variable, if `text` has such lines. The last line with the name counts.
+/// Returns the last value assigned to `name` in an environment file.
 pub(crate) fn value_in<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().rev().find_map(|line| {
         let (before, value) = line.split_once('=')?;
@@ -60,7 +59,7 @@ pub(crate) fn value_in<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
-/// The text between quotes, or else before a comment.
+/// Strips surrounding quotes and any trailing comment.
 fn unquoted(text: &str) -> &str {
     let text = text.trim();
     let quoted = ['"', '\'', '`'].into_iter().find_map(|quote| {
@@ -79,8 +78,7 @@ fn is_plain(value: &str) -> bool {
     value.bytes().all(is_plain)
 }
 
-/// Returns the name of the file. A file with other content stays: an application may use it for
-/// another cluster.
+/// Returns the file's name. Never overwrites a different file, which may hold another cluster's CA.
 fn save_ca(pem: &str, directory: &Path, notes: &mut Vec<String>) -> String {
     let mut name = CA_FILE.to_owned();
     let mut saved = create(&directory.join(&name), pem);
@@ -106,11 +104,11 @@ fn save_ca(pem: &str, directory: &Path, notes: &mut Vec<String>) -> String {
     name
 }
 
-/// Creates the file, unless it has this text already.
+/// Also succeeds if the file already exists with the same contents.
 fn create(path: &Path, text: &str) -> io::Result<()> {
     match File::create_new(path) {
         Ok(mut file) => file.write_all(text.as_bytes()).inspect_err(|_| {
-            // The next command would take the rest for the file of another cluster.
+            // A partial file would later be mistaken for another cluster's CA.
             let _ = std::fs::remove_file(path);
         }),
         Err(error) if is_taken(&error) && has_text(path, text) => Ok(()),

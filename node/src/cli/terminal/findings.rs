@@ -4,7 +4,8 @@ use super::show::clean;
 use crate::cli::error::CliError;
 use curfew_http::types::{Finding, Level};
 
-/// A line for each finding. The effect and the remedy follow below it, once for neighbours that share them.
+/// Renders each finding followed by its effect and remedy, which adjacent findings share if
+/// identical.
 pub(crate) fn text(findings: &[Finding]) -> String {
     let mut lines = Vec::new();
     for (at, finding) in findings.iter().enumerate() {
@@ -36,8 +37,7 @@ pub(crate) fn worst(findings: &[Finding]) -> Level {
     levels.min().unwrap_or(Level::Ok)
 }
 
-/// The result of a command that has printed these findings. A failure counts also if the reader of
-/// the output has gone.
+/// Fails if any finding is a failure, even if the output pipe was closed.
 pub(crate) fn conclude(
     printed: Result<(), CliError>,
     findings: &[Finding],

@@ -31,8 +31,7 @@ impl Meter {
         Self(bar)
     }
 
-    /// Sets the completed steps and a short text. `steps` may exceed the total, because the last
-    /// round can end late.
+    /// Sets the position and status text. `steps` is clamped, because the last round can end late.
     pub(crate) fn at(&self, steps: u64, word: String) {
         self.0.set_prefix(word);
         self.0

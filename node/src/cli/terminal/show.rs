@@ -13,7 +13,7 @@ pub(crate) fn table(header: &[&str]) -> Table {
     table
 }
 
-/// The heading of a column, and how an item gets its cell.
+/// A column's heading and cell formatter.
 pub(crate) type Column<'a, T> = (&'a str, fn(&T) -> String);
 
 /// Renders a table with a row for each item.
@@ -26,7 +26,7 @@ pub(crate) fn list<T>(items: &[T], columns: &[Column<'_, T>]) -> String {
     text(&table)
 }
 
-/// Renders a table of names and values, without those that are absent.
+/// Renders a table of names and values, skipping absent values.
 pub(crate) fn present<'a>(rows: impl IntoIterator<Item = (&'a str, Option<String>)>) -> String {
     let rows = rows.into_iter();
     text(&named_values(
@@ -57,7 +57,7 @@ pub(crate) fn text(table: &Table) -> String {
         .collect()
 }
 
-/// Formats a value for people; `-` if it is absent or empty.
+/// Formats a value for display, using `-` if it is absent or empty.
 pub(crate) fn word(value: &impl Serialize) -> String {
     match serde_json::to_value(value).unwrap_or_else(|error| error.to_string().into()) {
         Value::Null => "-".to_owned(),

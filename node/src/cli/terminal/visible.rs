@@ -22,7 +22,7 @@ pub(crate) fn text(text: &str) -> String {
     escape(text, false)
 }
 
-/// Escapes a whole value, such as a user id: also a space at its beginning or its end.
+/// Escapes a complete value, such as a user ID, including a leading or trailing space.
 pub(crate) fn value(text: &str) -> String {
     escape(text, true)
 }
@@ -59,7 +59,7 @@ fn is_invisible(character: char) -> bool {
         || matches!(character, '\u{2800}' | '\u{fffc}')
 }
 
-/// Whether an emoji or a word needs this invisible character at this place.
+/// Whether the invisible character is a legitimate part of the surrounding emoji or word.
 fn is_spelling(before: &str, character: char, after: &str) -> bool {
     let Some(previous) = before.chars().next_back() else {
         return false;
@@ -79,11 +79,11 @@ fn is_spelling(before: &str, character: char, after: &str) -> bool {
             let is_keycap = matches!(previous, '0'..='9' | '#' | '*') && next == Some('\u{20e3}');
             is_picture(previous) || is_keycap
         }
-        // Japanese names choose the form of an ideograph.
+        // Variation selectors choose an ideograph's form in Japanese names.
         '\u{fe00}'..='\u{fe02}' | '\u{e0100}'..='\u{e01ef}' => {
             CodePointSetData::new::<Ideographic>().contains(previous)
         }
-        // The selectors and the vowel separator of Mongolian, after one of its letters.
+        // Mongolian variation selectors and the vowel separator, after a Mongolian letter.
         '\u{180b}'..='\u{180f}' => matches!(previous, '\u{1820}'..='\u{18aa}'),
         // The wide space between a family name and a given name.
         '\u{3000}' => is_letter(previous) && next.is_some_and(is_letter),
@@ -91,8 +91,8 @@ fn is_spelling(before: &str, character: char, after: &str) -> bool {
     }
 }
 
-/// Whether this is a letter or a mark of a script that is spelled with joiners: Arabic and its
-/// neighbours, and the scripts of South Asia.
+/// Whether this is a letter or mark in a script that uses joiners, such as Arabic or a South Asian
+/// script.
 fn is_in_joining_script(character: char) -> bool {
     matches!(character, '\u{620}'..='\u{dff}')
         && (is_in(GeneralCategoryGroup::Letter, character)
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn invisible_characters_become_escapes() {
-        // What a case is about, the text, and how it is shown if that differs.
+        // Each case has a description, an input, and the expected output if it differs.
         let cases: Vec<(String, String, Option<String>)> =
             serde_json::from_str(include_str!("../../../tests/visible.json")).unwrap();
         for (about, sent, shown) in &cases {

@@ -1,4 +1,4 @@
-//! API keys: creation, rotation, revocation, and their last use.
+//! API key creation, rotation, revocation, and usage tracking.
 
 use super::Entry;
 use super::remember::CommandResult;
@@ -74,7 +74,7 @@ impl State {
         )
     }
 
-    /// Ignores a use that is less than [`API_KEY_NOTE_INTERVAL_MS`] later than the recorded one.
+    /// Ignores a use within [`API_KEY_USAGE_INTERVAL_MS`] of the last recorded one.
     fn note_api_key(&mut self, entry: Entry, id: ApiKeyId, used: Timestamp) -> bool {
         let Ok(old) = self.known_api_key(id) else {
             return false;
@@ -91,7 +91,7 @@ impl State {
         true
     }
 
-    /// Deletes at most `max` API keys that expired long ago. Returns how many.
+    /// Deletes up to `max` expired API keys whose retention has passed. Returns the number deleted.
     pub(super) fn forget_api_keys(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         while forgotten < max as u64

@@ -9,7 +9,7 @@ use curfew_model::command::{AddApplication, Refusal};
 use curfew_model::domain::{Application, StateLimit, UserGroup, Webhook};
 
 impl State {
-    /// Adds the application and its first API key, or neither.
+    /// Atomically adds an application and its first API key.
     pub(super) fn add_application(
         &mut self,
         entry: Entry,
@@ -51,7 +51,7 @@ impl State {
         Ok(done)
     }
 
-    /// Refuses while the application has an API key: such a key needs its audience and its users.
+    /// Fails if the application still has API keys, which depend on its audience and user group.
     pub(super) fn remove_application(&mut self, name: &str) -> Result<CommandResult, Refusal> {
         let application = self.application(name);
         let index = application.ok_or(Refusal::UnknownApplication(()))?.index;

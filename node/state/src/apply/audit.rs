@@ -1,4 +1,4 @@
-//! The audit log: appends calls to its chain, and deletes the oldest entries.
+//! Appends to and prunes the hash-chained audit log.
 
 use super::Entry;
 use super::remember::CommandResult;
@@ -7,7 +7,7 @@ use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, State};
 use curfew_model::command::{Outcome, Refusal, SetAuditEntriesMax};
 use curfew_model::domain::{AuditEntry, AuditRecord, PolicyInForce, Timestamp};
 
-/// The two rows about the audit log, while a command changes the log.
+/// A working copy of the audit log's two metadata rows.
 struct AuditLog {
     chain: AuditChain,
     shares: Option<AuditShares>,
@@ -68,7 +68,7 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
-    /// Changes a limit. That counts as a change of the policy.
+    /// Updates the audit log's limits, and increments the policy version if they changed.
     pub(super) fn limit_audit_log(&mut self, entry: Entry, change: impl FnOnce(&mut AuditChain)) {
         let mut chain = self.audit_chain();
         change(&mut chain);
@@ -87,8 +87,8 @@ impl State {
         );
     }
 
-    /// From now on, [`Self::forget_audit`] takes the kinds of calls into account. Earlier releases
-    /// would delete other entries, so all members must know the command.
+    /// Makes [`Self::prune_audit_log`] balance entries by kind. Older releases would prune
+    /// different entries, so all members must support this command.
     pub(super) fn share_audit_log(&mut self) -> Outcome {
         if self.must_share_audit_log() {
             let mut shares = AuditShares::default();
@@ -101,12 +101,11 @@ impl State {
         Outcome::Done(())
     }
 
-    /// Removes the oldest entries, if they are too many or too old; at most `max`. The
-    /// chain keeps the hash of the last removed entry, so that the rest can still be checked.
+    /// Removes up to `max` of the oldest entries that exceed the size or age limit. The chain keeps
+    /// the last removed hash, so the rest can still be verified.
     ///
-    /// Only the kind of call with the most entries loses any. If the oldest entry has another kind,
-    /// it is appended to the chain again. So the chain has no gaps, and still proves every entry
-    /// that is kept.
+    /// To meet the size limit, only entries of the most common kind are dropped. Other entries are
+    /// re-appended, which keeps the chain free of gaps.
     pub(super) fn forget_audit(&mut self, now: Timestamp, max: usize) -> u64 {
         if !self.has_audit_to_forget(now) || max == 0 {
             return 0;

@@ -1,4 +1,4 @@
-//! Changes the CAs of the cluster.
+//! Applies changes to the cluster's certificate authorities.
 
 use super::remember::CommandResult;
 use crate::State;
@@ -7,13 +7,13 @@ use curfew_model::command::{Refusal, Resealed};
 use curfew_model::domain::{CaChange, CaFingerprint, CaRing};
 
 impl State {
-    /// The CAs; `None` until a node needs one.
+    /// Returns the cluster's CAs, which are created on first use.
     #[must_use]
     pub fn cas(&self) -> Option<&CaRing> {
         self.tables.cas.only().map(|ring| &**ring)
     }
 
-    /// The number of CAs that recovering from a compromise would remove.
+    /// Returns the number of CAs that a compromise recovery would remove.
     #[must_use]
     pub fn stolen_cas(&self, new_secret_id: [u8; 8]) -> u64 {
         let count = |ring: Option<&CaRing>| ring.map_or(0, |ring| ring.all().count() as u64);
@@ -21,14 +21,16 @@ impl State {
         count(self.cas()) - count(kept.as_ref())
     }
 
-    /// The id of the cluster secret that every member has: it encrypts the signing keys.
+    /// Returns the ID of the cluster secret that encrypts the signing keys. Every member has this
+    /// secret.
     #[must_use]
     pub fn common_secret_id(&self) -> Option<[u8; 8]> {
         let signer = self.keyring().signing()?;
         Some(signer.wrapped.secret_id)
     }
 
-    /// Deletes the CAs without a log entry, for a restore, which stores the whole state later.
+    /// Deletes the CAs during a restore. This bypasses the log, because the caller persists the
+    /// entire state.
     pub fn drop_restored_cas(&mut self) {
         self.write_cas(None);
         self.ledger.take();

@@ -1,4 +1,4 @@
-//! Commands that concern the whole cluster.
+//! Cluster-wide commands.
 
 use super::Entry;
 use super::keys::begun;
@@ -44,7 +44,7 @@ impl State {
         Outcome::Done(())
     }
 
-    /// A node id is retired only once. The state keeps the store that used the id at that time.
+    /// Retires a node ID. If it is already retired, the original store UUID is kept.
     pub(super) fn retire_node(&mut self, retire: &RetireNode) -> Result<CommandResult, Refusal> {
         let RetireNode {
             node_id,
@@ -72,12 +72,12 @@ impl State {
         Outcome::Done(())
     }
 
-    /// The level never goes back, because rows of the new level may exist.
+    /// The format level never decreases, because rows may already use the newer format.
     pub(super) fn raise_level(&mut self, level: u32) -> Outcome {
         let present = self.tables.cluster.only().cloned();
         if let Some(facts) = present.filter(|facts| facts.format_level < level) {
             if (facts.format_level + 1..=level).contains(&APPLICATIONS_LEVEL) {
-                // Releases from this level on find more users.
+                // Releases at this level can identify users that older ones missed.
                 self.begin_reindex();
             }
             let facts = ClusterFacts {

@@ -72,7 +72,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
-    /// Deletes at most `max` invitations that expired long enough ago. Returns how many.
+    /// Deletes up to `max` expired invitations whose retention has passed. Returns the number
+    /// deleted.
     pub(super) fn forget_invitations(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         while forgotten < max as u64
@@ -84,8 +85,8 @@ impl State {
         forgotten
     }
 
-    /// Called when cluster time is set back. An invitation from the wrong time would stay open for
-    /// years.
+    /// A clock recovery needs this because invitations created while the clock was ahead could stay
+    /// open for years.
     pub(super) fn revoke_every_invitation(&mut self) {
         let every: Vec<_> = self
             .tables

@@ -181,8 +181,7 @@ impl State {
     }
 }
 
-/// The initial keyring of a new cluster, or of a cluster after a clock recovery. Its timestamps
-/// come from the entry.
+/// Prepares a newly generated keyring for use, taking its timestamps from the entry.
 pub(super) fn begun(entry: Entry, policy: &Policy, keyring: Keyring) -> Keyring {
     let begin = |key: SigningKeyRecord| match key.state {
         SigningKeyState::Signing(()) => as_signer(entry, policy, made(entry, key)),
@@ -302,8 +301,8 @@ fn forget_ended(keys: &mut Vec<SigningKeyRecord>) {
 const PRIVATE_KEPT_MS: u64 = 600_000;
 
 impl State {
-    /// The longest lifetime, in seconds, of any JWT that may still be valid. JWTs issued under an
-    /// earlier policy may live longer than the current policy allows.
+    /// Returns the longest lifetime of any JWT that may still be valid, including JWTs issued under
+    /// an earlier policy.
     #[must_use]
     pub fn longest_jwt_ttl_seconds(&self) -> u64 {
         self.policy()
@@ -311,7 +310,7 @@ impl State {
             .max(self.keyring().longest_life_seconds())
     }
 
-    /// The earliest time at which the next key may sign without a forced rotation, or `None` if
+    /// Returns the earliest time that the next key may sign without a forced rotation, or `None` if
     /// there is no next key.
     #[must_use]
     pub fn next_key_signs_from(&self) -> Option<Timestamp> {
@@ -320,9 +319,9 @@ impl State {
             .map(|next| next.created_at.plus_ms(self.policy().key_lead_ms))
     }
 
-    /// When the next key is due to become the signing key: at the end of the rotation period, or
-    /// immediately if the two keys use different algorithms. In both cases, the next key must first
-    /// have been published for the lead time. `None` if there are no keys.
+    /// Returns when the next rotation is due: at the end of the rotation period, or immediately if
+    /// the algorithm has changed. Either way, the next key must first be published for the lead
+    /// time. Returns `None` if there are no keys.
     #[must_use]
     pub fn next_rotation_at(&self) -> Option<Timestamp> {
         let (signer, next) = (self.keyring().signing()?, self.keyring().next()?);
@@ -331,7 +330,6 @@ impl State {
         self.next_key_signs_from().max(served_at)
     }
 
-    /// Whether [`State::next_rotation_at`] has been reached.
     #[must_use]
     pub fn rotation_due(&self, now: Timestamp) -> bool {
         self.next_rotation_at().is_some_and(|at| now >= at)
@@ -346,9 +344,8 @@ impl State {
             .any(|key| retired_by(key, now) != key.state)
     }
 
-    /// The keys whose private key is due for deletion at `now`, each with the empty value that
-    /// replaces it. An attacker who later obtains the state and the cluster secret cannot sign with
-    /// these keys.
+    /// Returns the private keys due for deletion, as pairs of key ID and empty replacement value.
+    /// Deleting them protects against a later compromise of the state and the cluster secret.
     #[must_use]
     pub fn unused_private_keys(&self, now: Timestamp) -> Vec<(String, WrappedSigningKey)> {
         let is_unused = |key: &&SigningKeyRecord| {
@@ -366,7 +363,7 @@ impl State {
     }
 }
 
-/// The state that a key reaches by `now` through the passage of time alone.
+/// Returns the key's state after applying any transitions that are due by `now`.
 pub(super) fn retired_by(key: &SigningKeyRecord, now: Timestamp) -> SigningKeyState {
     let passed = |moment: Option<Timestamp>| moment.is_some_and(|moment| now >= moment);
     match key.state {

@@ -101,8 +101,7 @@ impl State {
         }
     }
 
-    /// Advances cluster time, never moving it backward, and deletes remembered outcomes that have
-    /// expired by then.
+    /// Advances cluster time, never moving it backward, and prunes expired outcomes.
     fn pass(&mut self, at: Timestamp) -> Timestamp {
         // `plus_ms(0)` clamps the timestamp to the latest representable value.
         let at = at.plus_ms(0).max(self.last_at());

@@ -1,7 +1,7 @@
 //! Applies changes to the policy, the issuer, and the JWT type.
 //!
-//! The proposer validates a new policy (`Policy::broken_rules`). `apply` cannot, because the rules
-//! also depend on node settings, which are not in the log.
+//! The proposer validates a new policy. `apply` cannot, because the rules also depend on node
+//! settings, which are not in the log.
 
 use super::Entry;
 use super::keys::made;
@@ -17,13 +17,12 @@ use curfew_model::domain::{
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// How many replaced policies a node remembers.
 const REPLACED_MAX: usize = 1_000;
 
-/// The policies that were replaced since this node loaded the state. They are only in memory.
+/// The policies replaced since this node loaded the state. Not persisted.
 #[derive(Clone, Default)]
 pub(crate) struct Replaced {
-    /// The node knows all policies that were in force after this entry.
+    /// The history includes every policy in effect after this entry.
     from: LogIndex,
     /// Each replaced policy, with the index of the entry that replaced it.
     policies: VecDeque<(LogIndex, Arc<Policy>)>,
@@ -48,8 +47,8 @@ impl Replaced {
 }
 
 impl State {
-    /// All policies that were in force after an entry, including the current one. `None` if this
-    /// node does not know all of them.
+    /// Returns every policy in effect after `index`, including the current one, or `None` if the
+    /// history is incomplete.
     pub fn policies_after(&self, index: LogIndex) -> Option<impl Iterator<Item = &Arc<Policy>>> {
         let replaced = self
             .replaced
@@ -75,7 +74,6 @@ impl State {
             return Err(Refusal::PolicyChanged(present.version));
         }
         if *present.policy == policy {
-            // Nothing changes, and a repetition would change nothing either.
             return Ok(CommandResult::once(StoredOutcome::Done(())));
         }
         self.follow_policy(entry, &present.policy, &policy, next)?;
@@ -174,7 +172,7 @@ impl State {
             audit_entries_max,
             audit_retention_seconds,
         } = command;
-        // After these two checks nothing is refused, so either everything changes or nothing.
+        // Only this check and `set_policy` can fail, so the update is atomic.
         if audit_entries_max.is_some_and(|max| max > AUDIT_ENTRIES_MAX) {
             return Err(Refusal::AboveCap(AUDIT_ENTRIES_MAX));
         }
@@ -211,7 +209,7 @@ impl State {
             let limit = (seconds > 0).then_some(seconds);
             self.limit_audit_log(entry, |chain| chain.retention_seconds = limit);
         }
-        // Each of these steps has raised the version. A caller sees one change.
+        // Each step incremented the version, but callers should see a single change.
         let changed = self.policy_in_force().clone();
         if changed.version > version {
             self.tables.policy.put(
@@ -225,8 +223,8 @@ impl State {
         Ok(done)
     }
 
-    /// Adapts the keyring to a new policy. The next key must have the policy's algorithm, and the
-    /// signing key must record the longest JWT lifetime under which it signs.
+    /// Adapts the keyring to a new policy. The next key must use the policy's algorithm, and the
+    /// signing key must record the longest JWT lifetime that it has used.
     fn follow_policy(
         &mut self,
         entry: Entry,
@@ -237,16 +235,16 @@ impl State {
         let mut keyring = Keyring::clone(self.keyring());
         let other_alg = old.jwt_alg != new.jwt_alg;
         if other_alg {
-            // The new next key must be encrypted under the same cluster secret as the signing key.
-            // If it is not, it was made before the keys were encrypted again.
+            // The new key must be encrypted with the same cluster secret as the signing key.
+            // Otherwise, it was generated before a rewrap.
             let secret_id = keyring.signing().map(|signer| signer.wrapped.secret_id);
             let fits = |key: &SigningKeyRecord| {
                 key.alg == new.jwt_alg && secret_id.is_none_or(|id| id == key.wrapped.secret_id)
             };
             let next = next.filter(|key| fits(key) && keyring.get(&key.kid).is_none());
             let next = next.ok_or(Refusal::KeyringChanged(keyring.generation))?;
-            // The current next key has signed nothing, so it can be removed. The lead time begins
-            // again with the new key.
+            // The old next key has never signed, so it can be removed. The lead time restarts with
+            // the new key.
             keyring
                 .keys
                 .retain(|key| !matches!(key.state, SigningKeyState::Next(())));
@@ -262,8 +260,8 @@ impl State {
         if other_alg {
             self.put_keyring(keyring);
         } else {
-            // The keys themselves stay the same. So the generation stays too, and commands that
-            // were made for it are still valid.
+            // The keys are unchanged, so keep the generation to avoid invalidating in-flight
+            // commands.
             self.tables.keyring.put(keyring, &mut self.ledger);
         }
         Ok(())

@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl State {
-    /// Replaces the settings of the same client under the same name, so that no logout is lost meanwhile.
+    /// Adds a provider. If one with the same name and client exists, it is updated in place so that
+    /// no logout is missed.
     pub(super) fn add_provider(
         &mut self,
         entry: Entry,
@@ -39,7 +40,7 @@ impl State {
             }
             None => None,
         };
-        // The stored sessions may have ID tokens, and so may writes that are on their way.
+        // Existing sessions and in-flight writes may contain this provider's ID tokens.
         self.change_store(entry, &provider.application, |store| {
             store.fields_version = entry.index;
         })?;
@@ -98,8 +99,8 @@ impl State {
         Some(())
     }
 
-    /// Links the active session that started at `rev`. It ends if the provider has reported the logout
-    /// already. The caller has checked that there is room for a revocation.
+    /// Links an active session to a provider login, and revokes it if the provider has already
+    /// reported a logout. The caller must check revocation capacity first.
     pub(super) fn link_session(&mut self, entry: Entry, rev: LogIndex, new: Link) {
         if !self.indexes.live.contains(rev) {
             return;
@@ -140,7 +141,8 @@ impl State {
         }
     }
 
-    /// Counts the sessions that this entry has ended. A repetition changes nothing.
+    /// Applies a provider logout and returns the number of sessions revoked. Duplicates are
+    /// ignored.
     pub(super) fn log_out(&mut self, entry: Entry, logout: ProviderLogout) -> Result<u64, Refusal> {
         let added = self.tables.providers.get(logout.provider);
         let by = format!(
@@ -158,7 +160,7 @@ impl State {
         }
         let (provider, is_signal) = (logout.provider, logout.is_signal);
         if let Some(unlinked) = &logout.unlinked {
-            // An import may still bring sessions of that user.
+            // An import may still add sessions for this user.
             let user = Excluded::User(unlinked.user_id.clone());
             self.exclude(Some(&unlinked.application), &user, 0);
         }
@@ -201,7 +203,7 @@ impl State {
         Ok(self.end_next(entry, KeptLogout::clone(kept)))
     }
 
-    /// Ends as many sessions as one event of the feed may list, and stores how far it came.
+    /// Revokes as many sessions as fit in one feed event, and saves the progress.
     fn end_next(&mut self, entry: Entry, mut kept: KeptLogout) -> u64 {
         let linked = self.indexes.providers.linked(&kept.logout, kept.index);
         let mut revs: BTreeSet<LogIndex> = linked.take(LISTED_MAX).collect();
@@ -243,7 +245,8 @@ impl State {
         (meant.collect(), revs.next())
     }
 
-    /// A session that has ended in another way gets that ending, so that its link goes too.
+    /// Revokes the given sessions. Any that have already ended are finalized instead, which also
+    /// removes their links.
     fn end_for_provider(
         &mut self,
         entry: Entry,

@@ -1,11 +1,10 @@
-//! Sets cluster time back after it has run far ahead. This is the only way for time to move
-//! backward (G5).
+//! Resets cluster time after it has run far ahead. This is the only way for time to move backward
+//! (G5).
 //!
-//! The entry does a bounded amount of work regardless of the size of the state. One cutoff revokes
-//! every session. Other rows with timestamps from the incorrect period would never expire, so the
-//! periodic tasks treat a future timestamp as expired and delete those rows in batches (see "The
-//! work for the periodic tasks" in `read.rs`). Only the small tables are rewritten here: the
-//! keyring, the policy, and the API keys.
+//! The work is bounded regardless of the size of the state. One cutoff revokes every session, and
+//! only the small tables are rewritten: the keyring, the policy, and the API keys. Other rows with
+//! incorrect timestamps would never expire, so the periodic tasks treat future timestamps as
+//! expired and delete those rows in batches.
 
 use super::Entry;
 use super::remember::Drawn;
@@ -19,13 +18,12 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// Cluster time counts as wrong only if it is ahead by more than this, milliseconds. The clocks of
-/// members may differ by this much.
+/// Cluster time must be ahead by more than this to be reset. Smaller differences are normal clock
+/// skew.
 const AHEAD_MIN_MS: u64 = 5_000;
-/// The reason in the records of the sessions and in the feed.
 const REASON: &str = "cluster time was set back";
 
-/// The wrong time, and the time to which the clock is set back.
+/// A jump from an incorrect time back to the correct one.
 #[derive(Clone, Copy)]
 struct Back {
     from: Timestamp,
@@ -33,20 +31,20 @@ struct Back {
 }
 
 impl Back {
-    /// Corrects a moment that was in the past: it cannot be later than the new time.
+    /// Clamps a past timestamp to the corrected time.
     fn past(self, moment: Timestamp) -> Timestamp {
         moment.min(self.to)
     }
 
-    /// Corrects a moment that was in the future: it stays equally far away. `None` if it had
-    /// already passed.
+    /// Shifts a deadline to preserve its remaining duration. Returns `None` if it has already
+    /// passed.
     fn future(self, moment: Timestamp) -> Option<Timestamp> {
         (moment > self.from).then(|| self.to.plus_ms(moment.ms_since(self.from)))
     }
 }
 
 impl State {
-    /// Here, `entry` has the time of the last entry and not that of its own stamp.
+    /// Unlike for other commands, `entry.at` is the previous entry's time.
     pub(super) fn recover_clock(
         &mut self,
         entry: Entry,
@@ -70,7 +68,7 @@ impl State {
     ) -> Result<(), Refusal> {
         let RecoverClock { to, keyring } = command;
         let back = Back { from: entry.at, to };
-        // If two nodes ask for this at the same time, only the first request sets time back.
+        // If two nodes request a recovery concurrently, only the first takes effect.
         if back.from.ms_since(back.to) <= AHEAD_MIN_MS {
             return Err(Refusal::ClockIsSound(back.from));
         }
@@ -86,8 +84,7 @@ impl State {
             .checked_add(1)
             .ok_or(Refusal::Overloaded(StateLimit::ClockRecoveries))?;
         let entry = Entry { at: to, ..entry };
-        // Retain the revocation for as long as a JWT from the wrong time would be valid by its own
-        // `exp`.
+        // Retain the revocation until JWTs issued with the incorrect time have passed their `exp`.
         let until = back.from.plus_ms(self.revocation_retention_ms(back.from));
         self.tables.time.put(
             ClusterTime {
@@ -105,8 +102,8 @@ impl State {
         self.move_policy(back);
         self.move_api_keys(back);
         self.revoke_every_invitation();
-        // Time went back for the readers of the feed too, so no subscriber may continue from an
-        // earlier position.
+        // Time also moved backward for feed subscribers, so they must not resume from an earlier
+        // position.
         self.put_revocations_floor(entry.index);
         self.remember(entry, drawn, StoredOutcome::Done(()));
         self.ledger.tell(Event::ClockRecovered(to));
@@ -136,8 +133,8 @@ impl State {
         );
     }
 
-    /// Corrects all API keys, of which there are few. A previous secret that had already ended does
-    /// not become valid again.
+    /// Rewrites every API key, which is cheap because there are few. Expired previous secrets stay
+    /// expired.
     fn move_api_keys(&mut self, back: Back) {
         let keys: Vec<Arc<ApiKey>> = self.tables.api_keys.values().cloned().collect();
         for key in keys {
@@ -147,7 +144,7 @@ impl State {
                     until: back.future(it.until)?,
                 })
             };
-            // The key was created in the wrong time, so its expiry was counted from that time.
+            // A key created while the clock was ahead also has an incorrect expiry.
             let made_ahead = key.created_at > back.to;
             let expires_at = key.expires_at.map(|at| {
                 if made_ahead {
@@ -168,7 +165,7 @@ impl State {
     }
 }
 
-/// Corrects the times of a key that is withdrawn or retired.
+/// Corrects the timestamps of a withdrawn or retired key.
 fn with_corrected_times(back: Back, key: SigningKeyRecord) -> SigningKeyRecord {
     let past = |moment: Option<Timestamp>| moment.map(|moment| back.past(moment));
     assert!(matches!(

@@ -1,4 +1,4 @@
-//! Remembers the results of commands that must not be applied twice (G7), both by command ID and by
+//! Stores the results of commands that must not be applied twice (G7), both by command ID and by
 //! `Idempotency-Key`.
 
 use super::Entry;
@@ -11,17 +11,17 @@ use curfew_model::command::{
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, StateLimit, Timestamp};
 use std::sync::Arc;
 
-/// The id of a command, and when the proposing node drew it by its own clock.
+/// A command's ID and its creation time on the proposer's clock.
 #[derive(Clone, Copy)]
 pub(crate) struct Drawn {
     pub(super) id: CommandId,
     pub(super) at: Timestamp,
-    /// Whether the outcome gets a row under that id.
+    /// Whether to store the outcome under `id`.
     pub(super) is_remembered: bool,
 }
 
-/// A ticket makes the row of an outcome needless, with two exceptions. The audit log proposes a batch
-/// again as a new write, and an export finds changed sessions by these rows.
+/// Requests with a sequence ID need no stored outcome, with two exceptions: audit batches are
+/// retried as new writes, and exports use stored outcomes to find modified sessions.
 pub(super) fn is_remembered(request: &Request) -> bool {
     request.sequence_id.is_none()
         || matches!(
@@ -30,15 +30,14 @@ pub(super) fn is_remembered(request: &Request) -> bool {
         )
 }
 
-/// The result of a command.
 pub(crate) struct CommandResult {
     answer: StoredOutcome,
-    /// Whether the command has changed the state. If not, its outcome is not remembered.
+    /// Whether the command changed the state. If not, its outcome is not stored.
     has_changed: bool,
 }
 
 impl CommandResult {
-    /// The command was done and must not be repeated.
+    /// The command was applied and must not be applied again.
     pub(super) fn once(answer: StoredOutcome) -> Self {
         Self {
             answer,
@@ -46,7 +45,6 @@ impl CommandResult {
         }
     }
 
-    /// The command changed nothing.
     pub(super) fn nothing() -> Self {
         Self {
             answer: StoredOutcome::Count(0),
@@ -56,10 +54,10 @@ impl CommandResult {
 }
 
 impl State {
-    /// Does a command when it first comes. If it comes again, returns the first outcome and the
-    /// index of its entry.
+    /// Applies a command at most once. A retry returns the original outcome and log index.
     ///
-    /// A refusal is not remembered. Only its ticket keeps a refused write from succeeding later.
+    /// Rejections are not stored, so a rejected write may succeed on retry unless it has a sequence
+    /// ID.
     pub(super) fn once(
         &mut self,
         entry: Entry,
@@ -83,7 +81,7 @@ impl State {
         (entry.index, outcome)
     }
 
-    /// The remembered outcome of a command, and the index of its entry.
+    /// Returns a command's stored outcome and log index.
     pub(super) fn first_outcome(&self, drawn: Drawn) -> Option<(LogIndex, Outcome)> {
         let index = *self.indexes.by_command.get(&drawn.id)?;
         let first = self.tables.outcomes.get(index);
@@ -92,8 +90,8 @@ impl State {
     }
 
     pub(super) fn remember(&mut self, entry: Entry, drawn: Drawn, answer: StoredOutcome) {
-        // A node whose clock is ahead of the leader's draws ids that stay valid for longer. This
-        // limits how much longer.
+        // If the proposer's clock is ahead of the leader's, its command IDs stay valid longer. Cap
+        // the extra retention.
         let drawn_at = drawn.at.min(entry.at.plus_ms(DRAWN_AHEAD_MAX_MS));
         let until = entry.at.max(drawn_at).plus_ms(COMMAND_ID_LIFE_MS);
         let earlier = self.indexes.by_command.insert(drawn.id, entry.index);
@@ -120,7 +118,7 @@ impl State {
         }
     }
 
-    /// Deletes at most `max` outcomes, in the order of their entries. Returns how many.
+    /// Deletes up to `max` expired outcomes in log order. Returns the number deleted.
     pub(super) fn forget_outcomes(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         for _ in 0..max {
@@ -137,13 +135,13 @@ impl State {
     }
 }
 
-/// How many old rows one idempotent write may evict to make room for its own.
+/// How many old rows one idempotent write may evict.
 const PUSHED_OUT_PER_WRITE: usize = 2;
 
-/// Writes with an `Idempotency-Key` are done once, and a repetition gets the first result on any
-/// node. Only successful writes are remembered: a refused write may succeed the next time.
+/// A write with an `Idempotency-Key` is applied once, and retries on any node return the original
+/// result. Only successes are stored, so a rejected write may succeed on retry.
 impl State {
-    /// Does a command, unless a write with the same scope was already done.
+    /// Applies a command unless a write with the same scope was already applied.
     pub(super) fn keyed(
         &mut self,
         entry: Entry,
@@ -153,8 +151,8 @@ impl State {
     ) -> (LogIndex, Outcome) {
         if let Some(first) = self.keyed_write(&name.scope, entry.at).cloned() {
             if first.command == drawn.id {
-                // The node that proposed the command has sent it again. So it gets the first
-                // result, and not a replay.
+                // This retry came from the proposing node rather than the client, so don't mark it
+                // as a replay.
                 return (first.index, self.recall(first.answer));
             }
             return self.repeated(entry, &first, &name);
@@ -163,7 +161,7 @@ impl State {
             return (entry.index, Outcome::Refused(refusal));
         }
         let (index, outcome) = self.act(entry, drawn, command);
-        // If another entry did the command, that entry has already remembered it.
+        // If an earlier entry applied the command, it also stored the result.
         if index == entry.index
             && let Some(answer) = answer_of(&outcome)
         {
@@ -210,8 +208,8 @@ impl State {
         self.tables.keyed.put(row, &mut self.ledger);
     }
 
-    /// Deletes the row of an earlier write with the same scope, which has expired. If there is
-    /// still no room, deletes the oldest rows that may be deleted.
+    /// Deletes any expired write with the same scope, then evicts the oldest eligible rows if the
+    /// table is still full.
     fn make_room_for_keyed(&mut self, entry: Entry, name: &Idempotency) -> Result<(), Refusal> {
         if let Some(index) = self.indexes.by_scope.get(&name.scope).copied() {
             self.forget_keyed_write(index);
@@ -266,7 +264,7 @@ impl State {
     }
 }
 
-/// The part of an outcome that is remembered. A refusal is not remembered.
+/// Returns `None` for rejections and replays, which are not stored.
 fn answer_of(outcome: &Outcome) -> Option<StoredOutcome> {
     match outcome {
         Outcome::Done(()) => Some(StoredOutcome::Done(())),
@@ -279,22 +277,20 @@ fn answer_of(outcome: &Outcome) -> Option<StoredOutcome> {
 /// The result of an earlier write with the same scope.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum IdempotentEnding {
-    /// The write was done, with the same body.
+    /// The earlier write had the same request body.
     Same(Replayed),
-    /// A write with another body was done.
+    /// The earlier write had a different request body.
     OtherBody,
 }
 
 impl State {
-    /// The result of an earlier write with the same scope. `None` if there was none, or if its
-    /// retention has ended.
+    /// Returns the result of an earlier write with the same scope, if it is still retained.
     #[must_use]
     pub fn done_before(&self, name: &Idempotency, now: Timestamp) -> Option<IdempotentEnding> {
         self.keyed_write(&name.scope, now)
             .map(|row| self.ending_of_keyed(row, name))
     }
 
-    /// The number of remembered idempotent writes.
     #[must_use]
     pub fn keyed_writes(&self) -> u64 {
         self.tables.keyed.len() as u64
@@ -322,7 +318,7 @@ impl State {
             StoredOutcome::Session(rev) => (self.session_by_rev(rev), None),
             StoredOutcome::Count(count) => (None, Some(count)),
         };
-        // The secret may have been stolen, and is deleted only later.
+        // Withhold secrets that predate a compromise recovery but have not been deleted yet.
         let is_stolen = self
             .stolen_ended()
             .is_some_and(|ended| row.index < ended.index);
@@ -335,8 +331,8 @@ impl State {
         })
     }
 
-    /// The oldest idempotent write, if its retention period has passed or cluster time has since
-    /// been set back to before its timestamp.
+    /// Returns the oldest idempotent write if it has expired, or if a clock recovery left its
+    /// timestamp in the future.
     pub(crate) fn old_keyed(&self, now: Timestamp) -> Option<LogIndex> {
         let retention_ms = self.keyed_retention_ms();
         self.tables

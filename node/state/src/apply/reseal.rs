@@ -8,13 +8,14 @@ use curfew_model::command::{Event, Reseal, Resealed, SWEEP_ENTRY_MAX};
 use curfew_model::domain::{EncryptedKind, Keyring, SealedSecret};
 
 impl State {
-    /// Does a [`Reseal`] without a log entry, for a restore, which stores the whole state later.
+    /// Applies a [`Reseal`] during a restore. This bypasses the log, because the caller persists
+    /// the entire state.
     pub fn reseal_restored(&mut self, command: Reseal) {
         self.reseal(command);
         self.ledger.take();
     }
 
-    /// Returns how many values were still those that the proposer had read.
+    /// Returns the number of values replaced. Skips any that changed after the proposer read them.
     pub(super) fn reseal(&mut self, Reseal { kind, values }: Reseal) -> u64 {
         let values = values.into_iter().take(SWEEP_ENTRY_MAX as usize);
         let replaced = values.filter_map(|value| match kind {

@@ -19,49 +19,45 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// The log of the new cluster begins this far after the backup. The old cluster continued after the
-/// backup. Its sessions must have lower start indexes than the sessions of the new cluster, so that
-/// a wide revocation in the new cluster covers them too. The gap is enough for a year with 30,000
-/// writes a second, and JSON numbers stay exact for thousands of restores.
+/// The gap between a backup's last log index and the new cluster's first. The old cluster kept
+/// running after the backup, and its sessions need lower start indexes so that bulk revocations in
+/// the new cluster cover them. The gap allows for a year at 30,000 writes per second, and JSON
+/// numbers stay exact for thousands of restores.
 pub const INDEX_GAP: LogIndex = 1_000_000_000_000;
-/// The reason in the records of the sessions and in the feed.
 const REASON: &str = "the cluster was restored from a backup";
 
-/// The cluster that begins with the state of a backup.
+/// Parameters for the cluster that a restore creates.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
-    /// Its id.
     pub id: ClusterId,
     /// The current time. Cluster time resumes from here, unless the backup has a later timestamp.
     pub now: Timestamp,
-    /// What happens to the sessions of the backup.
     pub sessions: OldSessions,
-    /// The entry in the audit log.
+    /// The audit record for the restore.
     pub record: AuditRecord,
     /// Whether this is a drill. A drill records no ancestors, so it can never fence them.
     pub is_drill: bool,
 }
 
-/// What happens to the sessions and the signing keys of the old cluster.
+/// How a restore treats the old cluster's sessions and signing keys.
 #[derive(Clone, Debug)]
 pub enum OldSessions {
-    /// Every session ends. These are the new signing keys.
+    /// Revokes every session and installs new signing keys.
     End(Keyring),
-    /// Active sessions stay. [`State::end_revoked`] and similar functions have ended the others.
-    /// The signing keys and the root API key are replaced, because only the old cluster knows
-    /// whether the old ones are still good.
+    /// Keeps the sessions still active after replaying later revocations. Replaces the signing keys
+    /// and root API key, because only the old cluster knows whether they are still valid.
     Keep(Keyring, SecretHash),
-    /// Active sessions and the signing keys stay.
+    /// Keeps the active sessions and the signing keys.
     Resurrect,
 }
 
 impl State {
-    /// Makes this the first state of a new cluster. The policy and the API keys stay. Retired node
-    /// ids and invitations are deleted, because they concern the nodes of the old cluster. Returns
-    /// the index of the last entry; the log of the new cluster begins after it.
+    /// Turns this into the initial state of a new cluster, and returns the index after which its
+    /// log begins. Keeps the policy and API keys, but deletes the old cluster's retired node IDs
+    /// and invitations.
     ///
     /// # Errors
-    /// When the state belongs to no cluster, or its indexes are used up.
+    /// If the state is uninitialized or the log index would overflow.
     pub fn restore(&mut self, new: NewCluster) -> Result<LogIndex, LoadError> {
         let facts = self
             .cluster()
@@ -119,23 +115,23 @@ impl State {
         self.append_audit(vec![new.record]);
         // The only member of the new cluster runs this release, so it can read the ancestors.
         self.raise_level(LINEAGE_LEVEL);
-        // No subscriber may continue from a position of the old cluster.
+        // Subscribers must not resume from a position in the old cluster.
         self.put_revocations_floor(index);
         self.ledger.digest = self.tables.compute_digest();
-        // The caller stores the whole state, and no other part of the node uses the events.
+        // Discard the changes: the caller persists the entire state, and nothing consumes the
+        // events.
         self.ledger.take();
         Ok(index)
     }
 }
 
-/// The reason in the records of the sessions that an export ends.
 const REASON_OF_EXPORT: &str = "the session ended after the backup";
 const REASON_OF_DOUBT: &str =
     "the cluster was restored, and the session may have ended since the backup";
 const REASON_OF_LINK: &str =
     "the cluster was restored, and the provider may have ended this login since the backup";
 
-/// These functions apply revocations that the state lacks. Call them before [`State::restore`].
+/// Methods that replay revocations made after the backup. Call them before [`State::restore`].
 impl State {
     /// Revokes the sessions that `other` has revoked or no longer contains. The two states share
     /// their history up to the index `fork`.
@@ -199,7 +195,7 @@ impl State {
         });
     }
 
-    /// Ends the sessions that a later revocation covers.
+    /// Applies a revocation that happened after the backup.
     pub fn end_revoked(&mut self, scope: &RevocationScope, at: Timestamp) {
         let revs: Vec<LogIndex> = match scope {
             RevocationScope::Session(it) => self
@@ -232,7 +228,8 @@ impl State {
         revs.into_iter().for_each(|rev| self.end_later(rev, at));
     }
 
-    /// Ends the logins at providers whose sessions have no user. No export shows their logouts.
+    /// Revokes anonymous sessions that are linked to a provider, because exports omit their
+    /// logouts.
     pub fn end_linked_without_user(&mut self, at: Timestamp) {
         let linked = self
             .tables
@@ -247,22 +244,21 @@ impl State {
             .for_each(|rev| self.end_because(rev, at, REASON_OF_LINK));
     }
 
-    /// Ends all sessions without a user, because it is not known which of them have ended.
+    /// Revokes every anonymous session, because there is no record of which ones have ended.
     pub fn end_all_without_user(&mut self, at: Timestamp) {
         let revs: Vec<_> = self.indexes.visitors.revs().collect();
         revs.into_iter()
             .for_each(|rev| self.end_because(rev, at, REASON_OF_DOUBT));
     }
 
-    /// Ends one session.
     pub fn end_session(&mut self, id: &SessionId, at: Timestamp) {
         if let Some(session) = self.session(id) {
             self.end_later(session.rev, at);
         }
     }
 
-    /// Gives a session an end from [`State::early_ends_after`]. `until` is a time that the old
-    /// cluster has reached.
+    /// Applies an expiry from [`State::early_expiries_after`]. `until` is a time that the old
+    /// cluster is known to have reached.
     pub fn end_early(&mut self, id: &SessionId, expires_at: Timestamp, until: Timestamp) {
         if expires_at <= until {
             return self.end_session(id, until);
@@ -305,7 +301,7 @@ impl State {
         }
     }
 
-    /// Ends a session if its token or its claims were replaced after the backup.
+    /// Revokes a session if its token or claims changed after the backup.
     pub fn end_changed(&mut self, id: &SessionId, fingerprint: Fingerprint, at: Timestamp) {
         if let Some(session) = self
             .session(id)
@@ -342,7 +338,7 @@ impl State {
         self.ledger.take();
     }
 
-    /// Revokes the API keys for which `exists` returns `false`. Returns how many.
+    /// Revokes the API keys for which `keep` returns `false`. Returns the number revoked.
     pub fn retain_api_keys(&mut self, exists: impl Fn(&ApiKey) -> bool) -> u64 {
         let gone: Vec<Arc<ApiKey>> = self
             .tables
@@ -355,13 +351,13 @@ impl State {
         gone.len() as u64
     }
 
-    /// How many sessions are active at this time. This visits every session.
+    /// Counts the sessions active at `now`, using a full scan.
     #[must_use]
     pub fn count_active_at(&self, now: Timestamp) -> u64 {
         self.active_at(now).count() as u64
     }
 
-    /// Like [`State::count_active_at`], for the sessions without a user.
+    /// Like [`State::count_active_at`], but counts only anonymous sessions.
     #[must_use]
     pub fn count_visitors_at(&self, now: Timestamp) -> u64 {
         let visitors = self.active_at(now).filter(|it| it.user_id.is_none());
@@ -377,8 +373,7 @@ impl State {
         revs.filter(move |session| self.session_status(session, now) == SessionStatus::Active)
     }
 
-    /// `at` is the time that the export gives. If it is before the last entry, the time of the last
-    /// entry counts.
+    /// Revokes a session as of `at` or the last entry's time, whichever is later.
     fn end_later(&mut self, rev: LogIndex, at: Timestamp) {
         self.end_because(rev, at, REASON_OF_EXPORT);
     }
@@ -404,7 +399,7 @@ impl State {
             cause: Cause::Revoked(revoked),
         });
         self.end(&session, ending);
-        // The caller stores the whole state later.
+        // Discard the changes, because the caller persists the entire state.
         self.ledger.take();
     }
 }

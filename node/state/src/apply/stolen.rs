@@ -20,7 +20,6 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// The reason in the records of the sessions and in the feed.
 const REASON: &str = "the data of the cluster was stolen";
 
 impl State {
@@ -66,7 +65,7 @@ impl State {
             stored_from: self.pending_theft().map(|(from, _)| from),
         };
         let until = entry.at.plus_ms(self.revocation_retention_ms(entry.at));
-        // Feed clients must learn of the new keys first, as in a withdrawal of a key.
+        // Feed clients must receive the new keys first, as in a key withdrawal.
         self.ledger.tell_once(Event::SigningKeys);
         match given_away.as_ref().map(|it| it.rev_below.min(entry.index)) {
             _ if !keep_sessions => self.end_everything(entry, REASON, until),
@@ -81,7 +80,8 @@ impl State {
                         ..key
                     });
                 }
-                // The feed need not name these sessions: all their JWTs end with the signing keys.
+                // The feed can omit these sessions, because withdrawing the signing keys
+                // invalidates their JWTs.
                 EncryptedKind::SessionKey(()) => {
                     ended.stored_from = given_away.as_ref().map(|_| 0).or(ended.stored_from);
                 }
@@ -109,7 +109,7 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Done(())))
     }
 
-    /// Reports the sessions to the feed too, so that an export of the revocations has them.
+    /// Revokes the listed sessions and publishes them to the feed, so that exports include them.
     fn end_listed(&mut self, theft: &StolenEnded, given_away: &GivenAway) {
         let (index, at) = (theft.index, theft.at);
         let entry = Entry { index, at };
@@ -123,15 +123,14 @@ impl State {
         }
     }
 
-    /// The last compromise recovery and the start index at which it resumes, if it still has
-    /// endings to write into stored sessions.
+    /// If a compromise recovery is still marking stored sessions as revoked, returns the start
+    /// index to resume from and the recovery.
     pub(crate) fn pending_theft(&self) -> Option<(LogIndex, &StolenEnded)> {
         let theft = self.stolen_ended()?;
         Some((theft.stored_from?, theft))
     }
 
-    /// The ending of a stored session that a compromise recovery revoked, until it is written into
-    /// the session's record.
+    /// Returns the revocation that a pending compromise recovery has yet to write to this session.
     pub(crate) fn theft_ending(&self, session: &Session) -> Option<Ending> {
         let theft = session
             .own_key
@@ -139,14 +138,14 @@ impl State {
         theft.map(ending)
     }
 
-    /// The last compromise recovery, if it has not yet reached the session with this start index.
+    /// Returns the pending compromise recovery if it has yet to process the session at `rev`.
     pub(super) fn pending_theft_for(&self, rev: LogIndex) -> Option<&StolenEnded> {
         let (from, theft) = self.pending_theft()?;
         (from..theft.index).contains(&rev).then_some(theft)
     }
 
-    /// Records that the token of a session was in a remembered write that is deleted now. Earlier
-    /// releases do not record this.
+    /// Records that a deleted idempotent write contained this session's token. Older releases do
+    /// not track this.
     pub(super) fn note_forgotten_token(&mut self, rev: LogIndex) {
         if self.has_level(APPLICATIONS_LEVEL) && rev >= self.shown_tokens_below() {
             let floor = Floor {
@@ -157,8 +156,7 @@ impl State {
         }
     }
 
-    /// Ends the secrets of all API keys. The keys stay, so that an operator can give each a new
-    /// secret.
+    /// Invalidates every API key's secret. The keys remain so that an operator can rotate them.
     fn end_api_key_secrets(&mut self, entry: Entry, filler: SecretHash) {
         let keys: Vec<Arc<ApiKey>> = self.tables.api_keys.values().cloned().collect();
         for key in &keys {
@@ -177,7 +175,7 @@ impl State {
     }
 
     /// Deletes what the attacker can decrypt: first the keys of stored sessions, then the secrets
-    /// in remembered responses. Examines at most `max` rows and returns the number examined.
+    /// in cached responses. Scans up to `max` rows and returns the number scanned.
     pub(super) fn forget_stolen(&mut self, entry: Entry, max: usize) -> u64 {
         let Some(ended) = self
             .stolen_ended()
@@ -208,7 +206,7 @@ impl State {
                 self.finalize_one(entry, session.rev);
             }
         }
-        // Also those whose ending a later write under their key has written.
+        // Include sessions that a later write to the same key has already finalized.
         let is_stolen = |it: &Session| it.own_key.is_some() && it.ended == Some(ending(&ended));
         let present = sessions
             .iter()

@@ -104,7 +104,7 @@ impl State {
         })
     }
 
-    /// Takes at most [`SWEEP_ENTRY_MAX`] messages out of the backlog.
+    /// Removes up to [`SWEEP_ENTRY_MAX`] delivered messages from the backlog.
     pub(super) fn note_delivery(&mut self, entry: Entry, note: NoteDelivery) -> Outcome {
         let Some(webhook) = self.tables.webhooks.get(note.webhook) else {
             return Outcome::Refused(Refusal::UnknownWebhook(()));
@@ -130,7 +130,7 @@ impl State {
         Outcome::Done(())
     }
 
-    /// Moves the cursor past the next entry of the backlog, if its index is in this range.
+    /// Advances the cursor past the next backlog entry if its index is in `range`.
     fn pass_next(&mut self, webhook: &mut Webhook, within: RangeInclusive<LogIndex>) -> bool {
         let backlog = self.indexes.outbox.backlogs.get_mut(&webhook.index);
         let backlog = backlog.expect("each webhook has a backlog");
@@ -145,7 +145,7 @@ impl State {
         true
     }
 
-    /// Adds revocations of this entry to the outbox, if they end logins that a webhook hears of.
+    /// Adds revocations to the outbox if they end logins that a webhook subscribes to.
     pub(super) fn post(&mut self, entry: Entry, revocations: &[Revocation]) {
         if self.tables.webhooks.len() == 0 {
             return;
@@ -189,7 +189,7 @@ impl State {
         }
     }
 
-    /// The same for logins that the feed does not name, because no JWT of theirs is valid.
+    /// Notifies webhooks of revoked sessions that the feed omits because they have no valid JWTs.
     pub(super) fn post_ended(&mut self, entry: Entry, sessions: &[Session], reason: &str) {
         let revocations = sessions.iter().filter_map(|session| {
             let mut revocation =
@@ -204,7 +204,8 @@ impl State {
         self.post(entry, &revocations);
     }
 
-    /// A webhook that still waits for the entry will tell its receiver of the gap.
+    /// Removes an outbox entry. Webhooks that have not delivered it will report a gap to their
+    /// receivers.
     fn drop_from_outbox(&mut self, index: LogIndex) {
         let Some(row) = self.tables.outbox.remove(index, &mut self.ledger) else {
             return;
@@ -231,7 +232,8 @@ impl State {
         forgotten
     }
 
-    /// The new cluster does not know what the old one has revoked or sent after the backup.
+    /// Pauses all webhooks, because the new cluster cannot know what was revoked or delivered after
+    /// the backup.
     pub(super) fn pause_restored_webhooks(&mut self, entry: Entry) {
         self.change_webhooks(|webhook| {
             webhook.pause = Some(WebhookPause::Restored(()));

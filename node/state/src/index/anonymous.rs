@@ -1,4 +1,4 @@
-//! Indexes the anonymous sessions that have no ending in their record, in eviction order.
+//! Indexes live anonymous sessions in eviction order.
 
 use super::live::LiveRevs;
 use curfew_model::domain::{LogIndex, Session};
@@ -47,12 +47,12 @@ impl AnonymousSessions {
         self.0.iter().map(|group| group.below(rev)).sum()
     }
 
-    /// The start indexes of all sessions, in eviction order.
+    /// Returns all start indexes in eviction order.
     pub(crate) fn revs(&self) -> impl Iterator<Item = LogIndex> {
         self.starting_at(EvictionRank::default()).map(|it| it.rev)
     }
 
-    /// The sessions whose rank is at least `first`, in eviction order.
+    /// Returns the ranks from `first` onward, in eviction order.
     pub(crate) fn starting_at(&self, first: EvictionRank) -> impl Iterator<Item = EvictionRank> {
         let next_group = (!first.is_modified).then_some(EvictionRank {
             is_modified: true,

@@ -1,15 +1,14 @@
-//! Finds API keys by hash, id, name and expiry.
+//! Indexes API keys by hash, ID, name, and expiry.
 
 use super::RandomKeyMap;
 use crate::load::LoadError;
 use curfew_model::domain::{ApiKey, ApiKeyId, LogIndex, SecretHash, Timestamp};
 use std::collections::{BTreeSet, HashMap};
 
-/// The index over the table of API keys.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct ApiKeyIndex {
-    /// The hashes of current and previous secrets. A caller cannot choose the hash of a key that it
-    /// does not know, so the time of a lookup reveals nothing.
+    /// The hashes of current and previous secrets. Callers cannot control the hash, so lookup
+    /// timing reveals nothing about a secret.
     by_hash: RandomKeyMap<SecretHash>,
     by_id: RandomKeyMap<ApiKeyId>,
     by_name: HashMap<String, LogIndex>,
@@ -17,7 +16,7 @@ pub(crate) struct ApiKeyIndex {
 }
 
 impl ApiKeyIndex {
-    /// Adds a row while the state is loaded. Refuses a duplicate.
+    /// Adds a key during loading, rejecting duplicates.
     pub(crate) fn found(&mut self, key: &ApiKey) -> Result<(), LoadError> {
         let twice = hashes(key).any(|hash| self.by_hash.contains_key(&hash))
             || self.by_id.contains_key(&key.id)
@@ -35,7 +34,6 @@ impl ApiKeyIndex {
         Ok(())
     }
 
-    /// Adds a row.
     pub(crate) fn put(&mut self, key: &ApiKey) {
         self.by_hash
             .extend(hashes(key).map(|hash| (hash, key.index)));
@@ -45,7 +43,6 @@ impl ApiKeyIndex {
             .extend(key.expires_at.map(|at| (at, key.index)));
     }
 
-    /// Removes a row.
     pub(crate) fn remove(&mut self, key: &ApiKey) {
         for hash in hashes(key) {
             self.by_hash.remove(&hash);
@@ -69,7 +66,7 @@ impl ApiKeyIndex {
         self.by_name.contains_key(name)
     }
 
-    /// The key that expires first, with its expiry.
+    /// Returns the earliest expiry and the index of its key.
     pub(crate) fn first_expiry(&self) -> Option<(Timestamp, LogIndex)> {
         self.expiries.first().copied()
     }

@@ -5,24 +5,21 @@ use curfew_model::domain::Session;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A number of sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Census {
-    /// All of them.
+    /// The number of sessions, including anonymous ones.
     pub sessions: u64,
-    /// Those without a user.
     pub visitors: u64,
 }
 
 impl Census {
-    /// The sessions with a user.
     #[must_use]
     pub fn with_user(self) -> u64 {
         self.sessions.saturating_sub(self.visitors)
     }
 }
 
-/// `7`, or with visitors `7 (2 of users, 5 of visitors)`.
+/// Formats as `7`, or `7 (2 with a user, 5 anonymous)` if any are anonymous.
 impl fmt::Display for Census {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}", self.sessions)?;
@@ -34,7 +31,7 @@ impl fmt::Display for Census {
     }
 }
 
-/// The records of sessions, active and ended ones, by their `client_id`.
+/// Session counts by `client_id`, including tombstones.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct RecordsByApplication(BTreeMap<String, Census>);
 
@@ -70,7 +67,6 @@ impl RecordsByApplication {
 }
 
 impl State {
-    /// The sessions that [`State::active_sessions`] counts.
     #[must_use]
     pub fn active_census(&self) -> Census {
         Census {
@@ -79,7 +75,7 @@ impl State {
         }
     }
 
-    /// The sessions of an application whose records are kept: active and ended ones.
+    /// Counts an application's sessions, including tombstones.
     #[must_use]
     pub fn records_of_application(&self, name: &str) -> Census {
         let census = self.indexes.records.0.get(name);

@@ -1,8 +1,7 @@
-//! Indexes the sessions that have no ending in their record, both globally and per user.
+//! Indexes live sessions (those not yet marked as ended), both globally and per user.
 //!
-//! A bulk revocation must not iterate over the sessions that it revokes. These indexes can
-//! therefore count the active sessions, as well as the sessions that a cutoff covers but whose
-//! ending has not been written yet.
+//! A bulk revocation must not iterate over the sessions that it revokes, so these indexes keep
+//! counts of both the active sessions and the live sessions that each cutoff covers.
 
 use crate::rows::{Cutoff, UserReach};
 use aws_lc_rs::digest::{SHA256, digest};
@@ -15,12 +14,11 @@ const LEAF_BITS: u32 = 8;
 /// Start indexes that differ only in this many low bits share one count.
 const COUNT_BITS: u32 = 16;
 
-/// A set of start indexes that can count how many of them are below a given index. It is rebuilt
-/// when the state is loaded, and never stored.
+/// A sparse bitmap of start indexes that can efficiently count the elements below a given index.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct LiveRevs {
     counts: BTreeMap<u64, u64>,
-    /// One bit per start index. A leaf without any bit set is removed.
+    /// One bit per start index. Empty leaves are removed.
     leaves: BTreeMap<u64, [u64; 4]>,
     len: u64,
 }
@@ -65,8 +63,8 @@ impl LiveRevs {
         leaf.is_some_and(|leaf| leaf[word] & bit != 0)
     }
 
-    /// How many indexes of the set are below `rev`. Reads one count per 65,536 start indexes, and
-    /// at most 256 leaves.
+    /// Counts the elements below `rev`. Reads one count per 65,536 start indexes, and at most 256
+    /// leaves.
     pub(crate) fn below(&self, rev: LogIndex) -> u64 {
         let (leaf, count) = (rev >> LEAF_BITS, rev >> COUNT_BITS);
         let counted: u64 = self.counts.range(..count).map(|(_, count)| count).sum();
@@ -84,7 +82,6 @@ impl LiveRevs {
                 .map_or(0, |bits| ones(&lower(bits, rev)))
     }
 
-    /// How many indexes are in the set.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -99,7 +96,7 @@ impl LiveRevs {
         })
     }
 
-    /// The indexes from `from` up to, but not including, `to`, in order.
+    /// Returns the elements in `from..to`, in order.
     pub(crate) fn range(&self, from: LogIndex, to: LogIndex) -> impl Iterator<Item = LogIndex> {
         let leaves = self.leaves.range(from >> LEAF_BITS..);
         let revs = leaves.flat_map(|(leaf, bits)| {
@@ -115,13 +112,12 @@ impl LiveRevs {
             .take_while(move |rev| *rev < to)
     }
 
-    /// The lowest index.
     pub(crate) fn first(&self) -> Option<LogIndex> {
         self.range(0, LogIndex::MAX).next()
     }
 }
 
-/// The position of an index in its leaf: the word, and the bit in that word.
+/// Returns the word index and bit mask of `rev` within its leaf.
 fn place(rev: LogIndex) -> (usize, u64) {
     let at = rev & ((1 << LEAF_BITS) - 1);
     (
@@ -130,7 +126,7 @@ fn place(rev: LogIndex) -> (usize, u64) {
     )
 }
 
-/// The bits of a leaf for the indexes below `rev`. `rev` belongs to this leaf.
+/// Masks the leaf containing `rev` to the bits below `rev`.
 fn lower(bits: &[u64; 4], rev: LogIndex) -> [u64; 4] {
     let (last, bit) = place(rev);
     std::array::from_fn(|word| match word.cmp(&last) {
@@ -144,13 +140,12 @@ fn ones(bits: &[u64; 4]) -> u64 {
     bits.iter().map(|word| u64::from(word.count_ones())).sum()
 }
 
-/// Represents a user id in a fixed size: 192 bits of its SHA-256. An attacker cannot find two users
-/// with the same key.
+/// A user ID's SHA-256 hash, truncated to 192 bits, which is still collision resistant.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct UserHash([u64; 3]);
 
 impl UserHash {
-    /// All sessions without a user have the same key.
+    /// All anonymous sessions share one hash.
     pub(crate) fn for_user(user_id: Option<&str>) -> Self {
         let hash = digest(&SHA256, user_id.unwrap_or_default().as_bytes());
         let mut words = hash
@@ -163,48 +158,45 @@ impl UserHash {
     }
 }
 
-/// A cutoff, and the number of sessions that it covers and whose ending still has to be written. At
-/// zero, the cutoff is removed.
+/// A cutoff and the number of live sessions that it covers. It is removed when the count reaches
+/// zero.
 #[derive(Clone, PartialEq)]
 struct Waiting {
     cutoff: Arc<Cutoff>,
     sessions: u64,
 }
 
-/// The index over all users.
+/// Indexes sessions and cutoffs by user.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct UserIndex {
-    /// Sessions without an ending in their record.
     live: BTreeSet<(UserHash, LogIndex)>,
-    /// Sessions with an ending in their record.
     ended: BTreeSet<(UserHash, LogIndex)>,
-    /// How many live sessions of a user are not covered by a cutoff. Only users with more than one
-    /// such session have an entry.
+    /// The number of live sessions per user that no cutoff covers. Only counts above one are
+    /// stored.
     several: BTreeMap<UserHash, u64>,
     cutoffs: BTreeMap<(UserHash, LogIndex), Waiting>,
 }
 
 impl UserIndex {
-    /// How many sessions have an ending in their record.
     pub(crate) fn ended_sessions(&self) -> u64 {
         self.ended.len() as u64
     }
 
-    /// How many sessions of the user have no ending in their record and no cutoff of the user that
-    /// covers them.
+    /// Counts the user's live sessions that no per-user cutoff covers.
     pub(crate) fn uncovered_of(&self, user: UserHash) -> u64 {
         let one_or_none = || self.uncovered_revs(user, 0).take(1).count() as u64;
         self.several.get(&user).copied().unwrap_or_else(one_or_none)
     }
 
-    /// The same sessions, oldest first, starting at `from`.
+    /// Returns the user's live sessions that no per-user cutoff covers, oldest first, starting at
+    /// `from`.
     pub(crate) fn uncovered_revs(
         &self,
         user: UserHash,
         from: LogIndex,
     ) -> impl DoubleEndedIterator<Item = LogIndex> {
         let newest = self.newest_cutoff(user);
-        // Below the newest cutoff, only the session that it excepts can be uncovered.
+        // The newest cutoff covers every older session except the one that it exempts.
         let excepted = newest
             .and_then(|cutoff| cutoff.user()?.except)
             .filter(|rev| *rev >= from && self.live.contains(&(user, *rev)));
@@ -214,7 +206,7 @@ impl UserIndex {
             .chain(self.live_revs(user, from.max(floor)))
     }
 
-    /// The user's sessions without an ending in their record, oldest first, starting at `from`.
+    /// Returns the user's live sessions, oldest first, starting at `from`.
     pub(crate) fn live_revs(
         &self,
         user: UserHash,
@@ -225,7 +217,7 @@ impl UserIndex {
             .map(|(_, rev)| *rev)
     }
 
-    /// The user's sessions with an ending in their record, oldest first, starting at `from`.
+    /// Returns the user's tombstones, oldest first, starting at `from`.
     pub(crate) fn ended_revs(
         &self,
         user: UserHash,
@@ -236,8 +228,7 @@ impl UserIndex {
             .map(|(_, rev)| *rev)
     }
 
-    /// The user's sessions below a start index, newest first: those without an ending in their
-    /// record, and those with one.
+    /// Returns the user's `[live, ended]` sessions that started before `below`, newest first.
     pub(crate) fn newest_revs(
         &self,
         user: UserHash,
@@ -250,9 +241,9 @@ impl UserIndex {
         })
     }
 
-    /// The user's earliest cutoff that covers a session, whatever its record says.
+    /// Returns the earliest per-user cutoff that covers a session, even if it has already ended.
     pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
-        // Usually there is no cutoff at all. Then no hash of the user id is needed.
+        // Avoid hashing the user ID in the common case of no cutoffs.
         if self.cutoffs.is_empty() {
             return None;
         }
@@ -265,8 +256,8 @@ impl UserIndex {
         user: UserHash,
         rev: LogIndex,
     ) -> Option<(UserHash, LogIndex)> {
-        // A cutoff excepts only an active session. So if the newest cutoff does not cover a
-        // session, no cutoff does.
+        // Only active sessions can be exempted, so if the newest cutoff doesn't cover a session,
+        // none does.
         self.newest_cutoff(user)
             .filter(|newest| newest.covers_rev(rev))?;
         let later = self.cutoffs.range((user, rev)..=(user, LogIndex::MAX));
@@ -283,7 +274,6 @@ impl UserIndex {
             .map(|(_, waiting)| &waiting.cutoff)
     }
 
-    /// Adds a session that started.
     pub(crate) fn started(&mut self, session: &Session) {
         let user = UserHash::for_user(session.user_id.as_deref());
         let before = self.uncovered_of(user);
@@ -293,8 +283,8 @@ impl UserIndex {
         self.live.insert((user, session.rev));
     }
 
-    /// Records that the ending of a session was written into its record. If the session was the
-    /// last one of a cutoff, returns the index of that cutoff, which is no longer needed.
+    /// Marks a session as ended. If it was a cutoff's last live session, returns the index of that
+    /// now obsolete cutoff.
     pub(crate) fn ended(&mut self, session: &Session) -> Option<LogIndex> {
         let user = UserHash::for_user(session.user_id.as_deref());
         let was_live = self.live.remove(&(user, session.rev));
@@ -332,7 +322,8 @@ impl UserIndex {
         }
     }
 
-    /// Gives a session another user. No cutoff of either user may cover it, unless it has ended.
+    /// Moves a session to a different user. A live session must not be covered by a cutoff for
+    /// either user.
     pub(crate) fn moved(&mut self, old: &Session, new: &Session) {
         if old.ended.is_some() {
             let user = UserHash::for_user(new.user_id.as_deref());
@@ -349,7 +340,6 @@ impl UserIndex {
         self.forgotten(old);
     }
 
-    /// Removes a tombstone.
     pub(crate) fn forgotten(&mut self, session: &Session) {
         let user = UserHash::for_user(session.user_id.as_deref());
         let had_ended = self.ended.remove(&(user, session.rev));
@@ -360,7 +350,7 @@ impl UserIndex {
         );
     }
 
-    /// Adds a cutoff for a revocation of all active sessions of a user. An excepted session must be
+    /// Adds a cutoff that revokes a user's active sessions. The exempt session, if any, must be
     /// active.
     pub(crate) fn cut_off(&mut self, cutoff: Arc<Cutoff>) {
         let Some(reach) = cutoff.user() else { return };
@@ -373,8 +363,7 @@ impl UserIndex {
             .insert((user, cutoff.index), Waiting { cutoff, sessions });
     }
 
-    /// How many covered sessions without an ending in their record have a start index from `from`
-    /// up to, but not including, `to`.
+    /// Counts the live sessions in `from..to` that a per-user cutoff covers.
     pub(crate) fn waiting_within(&self, from: LogIndex, to: LogIndex) -> u64 {
         let within = |((user, index), waiting): (&(UserHash, LogIndex), &Waiting)| {
             if from == 0 && *index <= to {
@@ -387,7 +376,7 @@ impl UserIndex {
                 .live
                 .range((*user, from)..(*user, to.min(*index)))
                 .map(|(_, rev)| *rev);
-            // A session that an earlier cutoff covers is counted for that cutoff.
+            // Count each session only for the earliest cutoff that covers it.
             let earlier = self
                 .cutoffs
                 .range((*user, 0)..(*user, *index))
@@ -402,8 +391,7 @@ impl UserIndex {
         self.cutoffs.iter().map(within).sum()
     }
 
-    /// The oldest sessions that the cutoff with this index covers and whose ending still has to be
-    /// written, at most `max`.
+    /// Returns up to `max` live sessions covered by the cutoff at `index`, oldest first.
     pub(crate) fn waiting_under(
         &self,
         index: LogIndex,
@@ -421,8 +409,7 @@ impl UserIndex {
             .collect()
     }
 
-    /// Used while the state is loaded: adds a cutoff. [`UserIndex::found`] then counts its
-    /// sessions.
+    /// Adds a cutoff during loading. [`UserIndex::load_sessions`] fills in its count.
     pub(crate) fn expect(&mut self, cutoff: Arc<Cutoff>) {
         let Some(user) = cutoff
             .user()
@@ -439,8 +426,7 @@ impl UserIndex {
         );
     }
 
-    /// Used while the state is loaded, after all cutoffs were added. Adds all sessions, with and
-    /// without an ending in their record.
+    /// Bulk-loads all sessions. The cutoffs must be loaded first.
     pub(crate) fn found(
         &mut self,
         live: Vec<(UserHash, LogIndex)>,
@@ -474,8 +460,7 @@ impl UserIndex {
             .collect();
     }
 
-    /// Used when the state is loaded: whether every cutoff has a session whose ending still has to
-    /// be written.
+    /// Whether every cutoff covers at least one live session.
     pub(crate) fn is_coherent(&self) -> bool {
         self.cutoffs.values().all(|waiting| waiting.sessions > 0)
     }
@@ -487,13 +472,11 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Compares the set with an ordinary ordered set while indexes are added and removed.
         #[test]
         fn live_revs_count_like_an_ordered_set(steps in prop::collection::vec((0u64..400_000, any::<bool>()), 1..300), probes in prop::collection::vec(0u64..400_001, 1..20)) {
             let (mut live, mut plain) = (LiveRevs::default(), BTreeSet::new());
             for (rev, sparse) in steps {
-                // Half of the indexes are close to each other, so that leaves fill and become
-                // empty.
+                // Cluster half of the indexes so that leaves fill up and empty out.
                 let rev = if sparse { rev } else { rev % 600 };
                 if plain.insert(rev) { live.insert(rev) } else { plain.remove(&rev); live.remove(rev) }
             }

@@ -27,42 +27,39 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, Mutex};
 
-/// All indexes.
+/// All indexes. A session is *live* until its record is marked as ended, even if it has expired or
+/// a cutoff covers it.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Indexes {
     pub(crate) by_id: RevsByPrefix,
-    /// Includes tombstones, so that the end of a session can be explained to the holder of its
-    /// token.
+    /// Includes tombstones, so that a token's holder can learn why the session ended.
     pub(crate) by_token: RevsByPrefix,
     pub(crate) by_command: RandomKeyMap<CommandId>,
     /// Idempotent writes by scope.
     pub(crate) by_scope: RandomKeyMap<[u8; 32]>,
     pub(crate) bytes: SessionBytes,
     pub(crate) users: UserIndex,
-    /// Sessions without an ending in their record.
     pub(crate) live: LiveRevs,
     pub(crate) wide: WideCutoffs,
     pub(crate) api_keys: ApiKeyIndex,
     /// Applications by name.
     pub(crate) applications: HashMap<String, LogIndex>,
-    /// The stores of applications by name.
+    /// Application stores by application name.
     pub(crate) stores: HashMap<String, LogIndex>,
     pub(crate) stored: StoredIndex,
-    /// API keys whose verifiers accept while stale, by name.
+    /// Stale acceptance records by API key name.
     pub(crate) accepting: HashMap<String, LogIndex>,
-    /// The deadlines of the sessions without an ending in their record.
+    /// Live sessions by deadline.
     pub(crate) deadlines: BTreeSet<(Timestamp, LogIndex)>,
-    /// The times of the endings in the records of the tombstones.
+    /// Tombstones by end time.
     pub(crate) ends: BTreeSet<(Timestamp, LogIndex)>,
-    /// The same for sessions under keys of an application. Their tombstones are needed to tell late
-    /// writes, so they are kept for longer.
+    /// Tombstones of stored sessions, which are retained longer to detect late saves.
     pub(crate) key_ends: BTreeSet<(Timestamp, LogIndex)>,
     pub(crate) visitors: AnonymousSessions,
     pub(crate) records: RecordsByApplication,
-    /// The sessions in which a user acts as another, without an ending in their record: the start
-    /// indexes of the actor's own session and of the acting one.
+    /// Live impersonation sessions, as `(actor's start index, session's start index)`.
     pub(crate) acting: BTreeSet<(LogIndex, LogIndex)>,
-    /// The sessions of the console without an ending in their record.
+    /// Live console sessions.
     consoles: BTreeSet<(UserHash, LogIndex)>,
     pub(crate) receipts: ReceiptShares,
     pub(crate) providers: ProviderIndex,
@@ -72,8 +69,8 @@ pub(crate) struct Indexes {
     pub(crate) data_bytes: u64,
 }
 
-/// The key of a session whose tombstone is retained even if the state is full. A crawler can create
-/// many anonymous sessions that the application then deletes, so their tombstones can be evicted.
+/// Returns the session's key if its tombstone must be retained even when the state is full. Deleted
+/// anonymous sessions don't qualify, because a crawler can create many of them.
 fn kept_key(session: &Session) -> Option<&StoredSessionKey> {
     session
         .own_key
@@ -81,18 +78,18 @@ fn kept_key(session: &Session) -> Option<&StoredSessionKey> {
         .filter(|key| !key.notes.was_deleted)
 }
 
-/// From when on a tombstone under a key of an application is kept.
+/// Returns when the retention period of a stored session's tombstone starts.
 fn kept_from(ending: &Ending, key: &StoredSessionKey) -> Timestamp {
     key.refused_at.map_or(ending.at, |at| at.max(ending.at))
 }
 
-/// The place of a session in [`Indexes::acting`], if a user acts as another in it.
+/// Returns the key in [`Indexes::impersonations`] for a live impersonation session.
 fn acting_place(session: &Session) -> Option<(LogIndex, LogIndex)> {
     let actor = session.actor.as_ref().filter(|_| session.ended.is_none())?;
     Some((actor.rev, session.rev))
 }
 
-/// The place of a session in [`Indexes::consoles`], if it is one of the console.
+/// Returns the key in [`Indexes::console_sessions`] for a live console session.
 fn console_place(session: &Session) -> Option<(UserHash, LogIndex)> {
     (session.is_of_console() && session.ended.is_none())
         .then(|| (UserHash::for_user(session.user_id.as_deref()), session.rev))
@@ -223,7 +220,7 @@ impl Indexes {
         {
             return Err(LoadError::Contradiction("two sessions have the same id"));
         }
-        // Under a key of an application, sessions follow each other.
+        // Stored sessions may reuse a token, as long as at most one of them is live.
         if self
             .by_token
             .alike()
@@ -252,8 +249,7 @@ impl Indexes {
         self.by_token.insert(&session.token.0, session.rev);
     }
 
-    /// Replaces the record of a session by a later one. Returns the cutoffs that are no longer
-    /// needed.
+    /// Reindexes a modified session. Returns the cutoffs that became obsolete.
     pub(crate) fn changed(&mut self, old: &Session, new: &Session) -> Vec<LogIndex> {
         self.unset_times(old);
         self.set_times(new);
@@ -272,7 +268,7 @@ impl Indexes {
     fn ended(&mut self, session: &Session) -> Vec<LogIndex> {
         self.live.remove(session.rev);
         let mut useless: Vec<LogIndex> = self.users.ended(session).into_iter().collect();
-        // This check comes first, because the search for the first live session takes time.
+        // Check for cutoffs first, because finding the first live session is slow.
         while !self.wide.is_empty()
             && let Some(index) = self.wide.take_useless(self.live.first())
         {
@@ -281,7 +277,7 @@ impl Indexes {
         useless
     }
 
-    /// The earliest cutoff that covers a session, whatever its record says.
+    /// Returns the earliest cutoff that covers a session, even if it has already ended.
     pub(crate) fn earliest_cutoff(&self, session: &Session) -> Option<&Arc<Cutoff>> {
         let (of_user, of_all) = (
             self.users.earliest_cutoff(session),
@@ -293,8 +289,7 @@ impl Indexes {
             .min_by_key(|cutoff| cutoff.index)
     }
 
-    /// The user's sessions without an ending in their record and without a cutoff that covers them.
-    /// Oldest first, starting at `from`.
+    /// Returns the user's live sessions that no cutoff covers, oldest first, starting at `from`.
     pub(crate) fn active_revs(
         &self,
         user: UserHash,
@@ -303,12 +298,11 @@ impl Indexes {
         self.users.uncovered_revs(user, from.max(self.wide.floor()))
     }
 
-    /// How many sessions of the user have no ending in their record and no cutoff that covers them.
+    /// Counts the user's live sessions that no cutoff covers.
     pub(crate) fn active_of(&self, user: UserHash) -> u64 {
         let floor = self.wide.floor();
         let uncovered = self.users.uncovered_of(user);
-        // Count one by one only while a wide revocation waits for its endings to be written, and
-        // only for a user with sessions.
+        // Iterate only if a global cutoff is pending and the user has sessions.
         if floor == 0 || uncovered == 0 {
             uncovered
         } else {
@@ -316,8 +310,7 @@ impl Indexes {
         }
     }
 
-    /// How many sessions below the start index `rev` have no ending in their record and no cutoff
-    /// that covers them.
+    /// Counts the live sessions that started before `rev` and that no cutoff covers.
     pub(crate) fn active_below(&self, rev: LogIndex) -> u64 {
         let floor = self.wide.floor();
         if rev <= floor {
@@ -327,15 +320,14 @@ impl Indexes {
         live.strict_sub(self.users.waiting_within(floor, rev))
     }
 
-    /// The number of anonymous sessions that have no ending in their record and are not covered by
-    /// a cutoff.
+    /// Counts the live anonymous sessions that no cutoff covers.
     pub(crate) fn active_visitors(&self) -> u64 {
         let covered = self.visitors.below(self.wide.floor());
         self.visitors.len().strict_sub(covered)
     }
 
-    /// How many sessions of the console have no ending in their record and no cutoff that covers
-    /// them: of one user id, or of all. Only those below the start index `rev` count.
+    /// Counts the live console sessions that started before `rev` and that no cutoff covers,
+    /// optionally for a single user.
     pub(crate) fn active_consoles(&self, user: Option<UserHash>, rev: LogIndex) -> u64 {
         let consoles = match user {
             Some(user) => self.consoles.range((user, 0)..(user, rev)),
@@ -348,8 +340,7 @@ impl Indexes {
         consoles.filter(is_active).count() as u64
     }
 
-    /// The oldest sessions that a cutoff covers and whose ending is not yet in their record, at
-    /// most `max`.
+    /// Returns up to `max` live sessions covered by `cutoff`, oldest first.
     pub(crate) fn waiting_under(&self, cutoff: &Cutoff, max: usize) -> Vec<LogIndex> {
         match &cutoff.reach {
             Reach::User(user) => self.users.waiting_under(cutoff.index, user, max),
@@ -357,7 +348,6 @@ impl Indexes {
         }
     }
 
-    /// Removes a tombstone.
     pub(crate) fn forgotten(&mut self, session: &Session) {
         self.users.forgotten(session);
         self.records.remove(session);
@@ -402,9 +392,8 @@ impl Indexes {
     }
 }
 
-/// The entries of the indexes over the sessions, collected while the rows are loaded. Each index is
-/// then built at once from its sorted entries, which takes a fraction of the time of single
-/// insertions.
+/// Session index entries collected during loading. Building each index in bulk from sorted entries
+/// is much faster than inserting them individually.
 #[derive(Default)]
 pub(crate) struct FoundSessions {
     ids: Vec<PrefixEntry>,
@@ -469,7 +458,7 @@ impl FoundSessions {
     }
 }
 
-/// Maps a key that a node has drawn at random, or a hash, to the index of its row.
+/// Maps a random ID or a hash to the index of its row.
 pub(crate) type RandomKeyMap<K> = HashMap<K, LogIndex, BuildHasherDefault<FirstBytes>>;
 
 /// A hasher for keys that are already random. It uses their first eight bytes.
@@ -491,9 +480,8 @@ impl Hasher for FirstBytes {
     }
 }
 
-/// The cutoffs that cover the sessions of all users below a start index, as long as they still
-/// cover a session without an ending in its record. Each one covers more sessions than the one
-/// before it.
+/// Cutoffs that apply to all users and still cover a live session. Each covers more sessions than
+/// the previous one.
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct WideCutoffs {
     cutoffs: BTreeMap<LogIndex, (LogIndex, Arc<Cutoff>)>,
@@ -505,7 +493,7 @@ impl WideCutoffs {
         self.cutoffs.insert(cutoff.index, (rev_below, cutoff));
     }
 
-    /// The start index below which every session is covered.
+    /// Returns the start index below which every session is covered.
     pub(crate) fn floor(&self) -> LogIndex {
         self.cutoffs
             .values()
@@ -513,7 +501,7 @@ impl WideCutoffs {
             .map_or(0, |(rev_below, _)| *rev_below)
     }
 
-    /// The earliest cutoff that covers the session with this start index.
+    /// Returns the earliest cutoff that covers the session at `rev`.
     pub(crate) fn earliest_cutoff(&self, rev: LogIndex) -> Option<&Arc<Cutoff>> {
         self.cutoffs
             .values()

@@ -9,15 +9,15 @@
 
 use curfew_model::domain::LogIndex;
 
-/// How many entries the buckets have on average at most.
+/// The maximum average number of entries per bucket.
 const BUCKET_ENTRIES: usize = 16;
-/// A full bucket grows by an eighth and this many entries, so that little memory stays unused.
+/// A full bucket grows by an eighth plus this many entries, to limit unused memory.
 const SPARE_ENTRIES: usize = 4;
 
 /// The first eight bytes of a key, and a start index.
 pub(crate) type PrefixEntry = (u64, LogIndex);
 
-/// The index.
+/// Maps key prefixes to session start indexes.
 #[derive(Clone)]
 pub(crate) struct RevsByPrefix {
     /// Never empty. Each bucket is sorted.
@@ -31,7 +31,7 @@ impl Default for RevsByPrefix {
     }
 }
 
-/// The number of buckets depends on the history of the index, so only the entries count.
+/// Compares only the entries, because the bucket count depends on past insertions.
 impl PartialEq for RevsByPrefix {
     fn eq(&self, other: &Self) -> bool {
         let has = |entry: &PrefixEntry| {
@@ -42,7 +42,6 @@ impl PartialEq for RevsByPrefix {
 }
 
 impl RevsByPrefix {
-    /// Makes the index from all its entries.
     pub(crate) fn from_entries(entries: Vec<PrefixEntry>) -> Self {
         let count = entries.len() / BUCKET_ENTRIES + 1;
         let mut sizes = vec![0; count];
@@ -93,7 +92,7 @@ impl RevsByPrefix {
         self.len
     }
 
-    /// All sessions that may have this key, oldest first.
+    /// Returns the sessions that may have this key, oldest first.
     pub(crate) fn candidates(
         &self,
         key: &[u8],
@@ -105,7 +104,7 @@ impl RevsByPrefix {
         from[..count].iter().map(|(_, rev)| *rev)
     }
 
-    /// The sessions whose key has the same first eight bytes as the key of an older session.
+    /// Returns the sessions whose key prefix matches that of an older session.
     pub(crate) fn alike(&self) -> impl Iterator<Item = LogIndex> {
         let pairs = self.buckets.iter().flat_map(|bucket| bucket.windows(2));
         pairs
@@ -118,7 +117,7 @@ impl RevsByPrefix {
         &mut self.buckets[at]
     }
 
-    /// The new bucket takes about half of the entries of one other bucket.
+    /// Adds a bucket by splitting an existing one roughly in half.
     fn add_bucket(&mut self) {
         let new = self.buckets.len();
         let divided = &mut self.buckets[new - (1 << new.ilog2())];
@@ -131,14 +130,13 @@ impl RevsByPrefix {
     }
 }
 
-/// The lowest bits of a key choose its bucket: one bit more if the bucket of that number exists.
+/// Selects a bucket by the key's low bits, using one bit fewer if that bucket doesn't exist yet.
 fn bucket_of(key: u64, buckets: usize) -> usize {
     let all = buckets.next_power_of_two();
     let at = key as usize & (all - 1);
     if at < buckets { at } else { at - all / 2 }
 }
 
-/// The part of a random key that the index holds.
 pub(crate) fn first_bytes(key: &[u8]) -> u64 {
     u64::from_be_bytes(
         *key.first_chunk()

@@ -5,7 +5,7 @@ use crate::table::Record;
 use curfew_model::domain::{Application, LogIndex, UserGroup};
 use std::sync::Arc;
 
-// Key space 25: applications. Key: the index of the entry that added one. Written once.
+// Key space 25: applications, keyed by the log index of their creation. Rows are immutable.
 
 impl Record for Application {
     const TAG: u8 = 25;
@@ -17,38 +17,36 @@ impl Record for Application {
 }
 
 impl State {
-    /// The application with this name.
     #[must_use]
     pub fn application(&self, name: &str) -> Option<&Arc<Application>> {
         let index = self.indexes.applications.get(name)?;
         self.tables.applications.get(*index)
     }
 
-    /// All applications, oldest first.
+    /// Returns all applications, oldest first.
     pub fn applications(&self) -> impl Iterator<Item = &Arc<Application>> {
         self.tables.applications.values()
     }
 
-    /// Whether an application was added.
     #[must_use]
     pub fn has_applications(&self) -> bool {
         !self.indexes.applications.is_empty()
     }
 
-    /// Whose user ids the sessions with this `client_id` have.
+    /// Returns the user ID namespace for sessions with this `client_id`.
     #[must_use]
     pub fn user_group(&self, client_id: &str) -> UserGroup {
         self.application(client_id)
             .map_or(UserGroup::COMMON, |application| application.users)
     }
 
-    /// The oldest of the applications with these users; `None` for the common users.
+    /// Returns the oldest application in a user group, or `None` for the common group.
     #[must_use]
     pub fn first_application(&self, users: UserGroup) -> Option<&Arc<Application>> {
         self.applications().find(|it| it.users == users)
     }
 
-    /// Whether a user id means the same person in sessions with these two `client_id`s.
+    /// Whether two `client_id`s share a user ID namespace.
     #[must_use]
     pub fn share_users(&self, one: &str, other: &str) -> bool {
         one == other || self.user_group(one) == self.user_group(other)

@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl State {
-    /// Describes each thing that the command would end or make invalid in this state. It leaves out
-    /// sessions that the state does not have, or whose record has an ending.
+    /// Describes everything that the command would revoke or invalidate. Omits sessions that are
+    /// unknown or already marked as ended.
     #[must_use]
     pub fn describe_revocations(&self, command: &Command) -> Vec<String> {
         let one = |text: String| vec![text];
@@ -97,7 +97,7 @@ impl State {
             },
             // A new cluster has no invitations and no other members.
             Command::RevokeInvitation(_) | Command::RetireNode(_) => Vec::new(),
-            // The state has the cause of these endings, so the new leader writes them again.
+            // These commands are derived from the state, so the new leader will propose them again.
             Command::Expire(_)
             | Command::FinalizeEndings(_)
             | Command::ContinueLogout(())
@@ -161,7 +161,7 @@ impl State {
         }
     }
 
-    /// A framework logs out by saving a value with another user, or with none.
+    /// A framework may log a user out by saving a value with a different user or none.
     fn describe_save(&self, put: &StoreSession) -> Vec<String> {
         let present = self.session_by_token(&put.token);
         let ends = |it: &Arc<Session>| {
@@ -222,7 +222,7 @@ impl State {
     }
 }
 
-/// A deleted plain value may have been a token for one use.
+/// Deletions are reported because the value may have been a single-use token.
 fn describe_plain(write: &PlainWrite) -> Vec<String> {
     let deletes = write.change == PlainChange::Delete(());
     let text = || format!("deletion of a non-session key of {}", write.application);

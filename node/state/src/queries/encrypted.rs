@@ -1,4 +1,4 @@
-//! Finds the values of each [`EncryptedKind`]. It works in slices because a reader that holds the
+//! Scans the values of each [`EncryptedKind`]. The scan is paged because a reader that holds the
 //! lock blocks writers.
 
 use crate::State;
@@ -9,41 +9,37 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// How many rows one slice has at most. So its values fit into one entry.
+/// Maximum rows per page, chosen so that a page's values fit in one log entry.
 const SLICE_ROWS_MAX: usize = if cfg!(test) {
     3
 } else {
     SWEEP_ENTRY_MAX as usize
 };
-/// A slice ends when its rows have this many bytes. A changed value is written with its whole row.
+/// Pages are also limited by row size, because re-encrypting a value rewrites its entire row.
 const SLICE_BYTES_MAX: usize = 1 << 20;
 
-/// An encrypted value in the state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Encrypted {
-    /// Its place among the values of its kind. A value moves only to a place after all others.
+    /// The value's position in the scan order. If a value moves, it always moves to the end.
     pub place: u64,
-    /// What it belongs to.
     pub owner: Owner,
-    /// The value.
     pub sealed: SealedSecret,
-    /// The start index of the active session whose credential it is.
+    /// If the value is a credential for an active session, that session's start index.
     pub session: Option<LogIndex>,
 }
 
-/// Some values of one kind, in the order of their places.
+/// A page of encrypted values of one kind, ordered by slot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EncryptedSlice {
-    /// The values. A slice before the last may have none.
+    /// May be empty even if more pages follow.
     pub values: Vec<Encrypted>,
-    /// The place at which to continue. After the last slice, later writes begin there.
+    /// The slot to resume from. Resuming after the last page returns any values written since.
     pub next: u64,
-    /// Whether the slice reaches the end.
     pub is_last: bool,
 }
 
 impl State {
-    /// The next values of a kind that are still in use at `now`, from a place on.
+    /// Returns a page of the encrypted values that are in use at `now`, starting at slot `from`.
     #[must_use]
     pub fn encrypted(&self, kind: EncryptedKind, from: u64, now: Timestamp) -> EncryptedSlice {
         let value = |place, owner, sealed| Encrypted {
@@ -59,7 +55,7 @@ impl State {
         };
         match kind {
             EncryptedKind::SigningKey(()) => {
-                // The places in the keyring change, so all keys are in one slice.
+                // Positions in the keyring are not stable, so return all keys in one page.
                 let keys = self.keyring().keys.iter();
                 let keys = keys.filter(|key| from == 0 && key.signs_or_will());
                 let values = keys.map(|key| {
@@ -137,15 +133,15 @@ impl State {
         }
     }
 
-    /// Sessions below this start index may have a token that a response has shown for an
-    /// `Idempotency-Key`. The state has forgotten these responses, but logs and backups have them.
+    /// Returns the start index below which session tokens may appear in pruned idempotency records.
+    /// Those records still exist in logs and backups.
     #[must_use]
     pub fn shown_tokens_below(&self) -> LogIndex {
         self.floor().shown_tokens_below
     }
 }
 
-/// Takes one slice of the rows. Each has a place, a number of bytes, and perhaps a value.
+/// Collects one page from `(slot, row size, value)` tuples.
 fn slice(from: u64, rows: impl Iterator<Item = (u64, usize, Option<Encrypted>)>) -> EncryptedSlice {
     let mut slice = EncryptedSlice {
         values: Vec::new(),

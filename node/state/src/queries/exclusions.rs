@@ -9,7 +9,7 @@ use curfew_model::domain::{Cause, LogIndex, Session, Timestamp, TokenHash};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How accurately [`Import::ran_at`] is kept, milliseconds.
+/// The minimum interval between updates to [`Import::last_run_at`].
 const RAN_AT_ACCURACY_MS: u64 = 3_600_000;
 
 impl State {
@@ -17,14 +17,14 @@ impl State {
         self.store_of(application)?.import
     }
 
-    /// Whether the cluster records the logouts of an application for an import.
+    /// Whether the application has an open import, during which its logouts are recorded.
     #[must_use]
     pub fn has_open_import(&self, application: &str) -> bool {
         self.import_of(application).is_some_and(|it| it.is_open)
     }
 
     /// Whether an import must propose `OpenImport` before continuing. An import without a source
-    /// does not rely on remembered logouts, so it can continue after they have been discarded.
+    /// does not rely on recorded logouts, so it can continue after they have been discarded.
     #[must_use]
     pub fn must_open_import(&self, application: &str, has_source: bool, now: Timestamp) -> bool {
         self.import_of(application)
@@ -34,7 +34,7 @@ impl State {
             })
     }
 
-    /// The applications in which the cluster may still find sessions of any user.
+    /// Returns the applications in which an import or reindex may still discover sessions.
     #[must_use]
     pub fn incomplete_applications(&self) -> BTreeSet<&str> {
         let imported = self.open_imports().map(|(it, _)| it.application.as_str());
@@ -47,7 +47,7 @@ impl State {
         stores.filter_map(|store| Some((store, store.import.filter(|it| it.is_open)?)))
     }
 
-    /// The store of an import that is open, but has not run for long.
+    /// Finds an application whose open import has exceeded the idle timeout.
     pub(crate) fn idle_import(&self, now: Timestamp) -> Option<Arc<ApplicationStore>> {
         let mut open = self.open_imports();
         let idle = open.find(|(_, import)| now.ms_since(import.ran_at) > IMPORT_OPEN_MS);
@@ -58,14 +58,14 @@ impl State {
         self.reindex().is_some() || self.open_imports().next().is_some()
     }
 
-    /// Whether the session under a key was ended since the import was opened.
+    /// Whether the key's session has been revoked since the import was opened.
     #[must_use]
     pub fn is_key_excluded(&self, application: &str, token: TokenHash) -> bool {
         self.is_excluded_after(application, &Excluded::Key(token), 0)
     }
 
-    /// Whether an import must leave an empty key alone. The copy of an earlier run that has only
-    /// expired does not count: the old store may have renewed the session.
+    /// Whether an import must skip this empty key because its session has ended. An imported
+    /// session that merely expired doesn't count, because the source may have renewed it.
     #[must_use]
     pub fn has_ended_for_import(&self, token: &TokenHash, application: &str) -> bool {
         self.sessions_under(token, application).any(|session| {
@@ -75,7 +75,7 @@ impl State {
         })
     }
 
-    /// Whether a logout covers the session that an import would start.
+    /// Whether a recorded logout covers the session being imported.
     pub(crate) fn is_import_excluded(&self, put: &StoreSession) -> bool {
         let mut revoked = put
             .user_id
@@ -96,7 +96,7 @@ impl State {
         })
     }
 
-    /// Whether a session would have been revoked, had the cluster known its user.
+    /// Whether the session would have been revoked if its user had been known earlier.
     pub(crate) fn was_user_revoked(&self, session: &Session) -> bool {
         let was_imported = session.own_key.is_some_and(|key| key.notes.was_imported);
         session
@@ -128,7 +128,7 @@ impl State {
     }
 }
 
-/// The key of an exclusion. `application` is `None` for one that counts in all applications.
+/// Computes an exclusion's key. If `application` is `None`, the exclusion applies globally.
 pub(crate) fn exclusion_hash(application: Option<&str>, subject: &Excluded) -> u64 {
     let (kind, bytes): (u8, &[u8]) = match subject {
         Excluded::User(user) => (1, user.as_bytes()),
@@ -136,7 +136,7 @@ pub(crate) fn exclusion_hash(application: Option<&str>, subject: &Excluded) -> u
         Excluded::All(()) => (3, &[]),
     };
     let mut hash = Context::new(&SHA256);
-    // No name is empty, or has a zero byte.
+    // This encoding is unambiguous because application names are non-empty and contain no NUL.
     for part in [
         application.unwrap_or_default().as_bytes(),
         &[0, kind],

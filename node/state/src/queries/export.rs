@@ -1,4 +1,4 @@
-//! The additional data for a revocation export: sessions whose token or claims have changed.
+//! Finds sessions whose token or claims have changed, for inclusion in revocation exports.
 
 use crate::rows::StoredOutcome;
 use crate::{Frozen, State};
@@ -8,21 +8,20 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// For how long the remembered outcomes show every change, milliseconds. This is 10 seconds less
-/// than the life of a command id, because the clocks of the members may differ.
+/// How far back the stored outcomes are guaranteed to cover every change. The 10-second margin
+/// allows for clock skew between members.
 const CHANGES_KNOWN_MS: u64 = COMMAND_ID_LIFE_MS - 10_000;
 
 impl State {
-    /// The index of the last entry that gave a stored session another user, if it is after `after`. In
-    /// the state at `after`, revocations of that user would miss the session.
+    /// Returns the index of the last entry that changed a stored session's user, if it is later
+    /// than `after`. Replaying that user's revocations on the older state would miss the session.
     #[must_use]
     pub fn users_changed_after(&self, after: LogIndex) -> Option<LogIndex> {
         Some(self.floor().other_user_at).filter(|index| *index > after)
     }
 
-    /// The sessions whose records an entry after this index has changed, as the remembered outcomes
-    /// show it. `since` is the time of that index. `None` if outcomes after it may have been
-    /// deleted.
+    /// Returns the sessions modified after index `after`, whose timestamp is `since`. Returns
+    /// `None` if the stored outcomes may no longer reach back that far.
     #[must_use]
     pub fn sessions_changed_after(
         &self,
@@ -55,15 +54,15 @@ impl State {
 }
 
 impl Frozen {
-    /// All sessions whose records have ever changed. This visits every session.
+    /// Returns all modified user sessions that have not ended. This scans every session.
     pub fn changed_sessions(&self) -> impl Iterator<Item = Session> {
         self.tables.sessions.range(..).filter(has_changed)
     }
 }
 
-/// Whether a token or a claim may have been replaced. An extension does not change the version of
-/// the record. An ended session needs no check, because it is in the revocations or has expired. Nor
-/// does that of a visitor: its token never changes, and its claims are in no JWT.
+/// Whether the session's token or claims may have changed (extensions don't bump the version).
+/// Ended sessions are skipped because they have expired or are exported as revocations. Anonymous
+/// sessions are skipped because their token is fixed and their claims never appear in a JWT.
 fn has_changed(session: &Session) -> bool {
     session.version > 1 && session.ended.is_none() && session.user_id.is_some()
 }

@@ -10,27 +10,24 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// How many sessions one search visits at most, because writers wait meanwhile.
+/// Maximum sessions scanned per call, because the scan blocks writers.
 const VISITED_MAX: usize = 2_000;
-/// A page ends when its values have this many bytes.
+/// Soft limit on the total size of the values in a page.
 const PAGE_MAX_BYTES: usize = 4 << 20;
 
 impl State {
-    /// The data attached to the session that started at `rev`.
     #[must_use]
     pub fn data(&self, rev: LogIndex) -> Option<SessionData> {
         self.tables.data.get(rev)
     }
 
-    /// The session under a key of an application, if it is active at `now`.
     #[must_use]
     pub fn active_by_token(&self, token: &TokenHash, now: Timestamp) -> Option<Arc<Session>> {
         self.session_by_token(token)
             .filter(|session| self.session_status(session, now) == SessionStatus::Active)
     }
 
-    /// The version of the session under a key, or of the plain value in a slot; `None` if the key
-    /// or the slot is empty at `now`.
+    /// Returns the version of a key's session or non-session value, or `None` if the key is empty.
     #[must_use]
     fn stored_version(&self, token: &TokenHash, now: Timestamp) -> Option<StoredVersion> {
         let Some(session) = self.active_by_token(token, now) else {
@@ -40,7 +37,7 @@ impl State {
         Some(StoredVersion::new(&session, data))
     }
 
-    /// Whether these keys have these versions at `now`.
+    /// Whether every key has its expected version at `now`.
     #[must_use]
     pub fn has_versions(
         &self,
@@ -51,8 +48,8 @@ impl State {
             .all(|(token, version)| self.stored_version(token, now) == *version)
     }
 
-    /// The sessions under a key that have the users of this application, newest first. A login that
-    /// has ended in another application says nothing about these users.
+    /// Returns a key's sessions, newest first. Only applications that share users with `client_id`
+    /// are included, because a logout in any other application does not affect these users.
     pub(crate) fn sessions_under(
         &self,
         token: &TokenHash,
@@ -62,14 +59,13 @@ impl State {
             .filter(move |session| self.share_users(&session.client_id, client_id))
     }
 
-    /// Whether the state knows a session under a key, active or ended, that has the users of this
-    /// application.
+    /// Whether the key has an active or ended session in the application's user group.
     #[must_use]
     pub fn has_had_session(&self, token: &TokenHash, client_id: &str) -> bool {
         self.sessions_under(token, client_id).next().is_some()
     }
 
-    /// The newest session with a user under a key, active or ended.
+    /// Returns the key's most recent non-anonymous session, whether active or ended.
     #[must_use]
     pub fn last_login(&self, token: &TokenHash, client_id: &str) -> Option<Arc<Session>> {
         // The index shows which sessions are anonymous, so those don't have to be decoded.
@@ -79,7 +75,7 @@ impl State {
             .find(|session| session.user_id.is_some())
     }
 
-    /// The lifetime that a stored session gets.
+    /// Computes a stored session's lifetime from the requested TTL and the policy.
     #[must_use]
     pub fn stored_lifetime(&self, asked_ms: Option<u64>, has_user: bool) -> StoredLifetime {
         if self.has_level(APPLICATIONS_LEVEL) {
@@ -89,14 +85,14 @@ impl State {
         }
     }
 
-    /// Whether the state has one session under a key, and certainly no other. Decodes nothing.
+    /// Whether the index has exactly one session for this key. This does not decode any rows.
     #[must_use]
     pub fn has_one_record(&self, token: &TokenHash) -> bool {
         self.indexes.by_token.candidates(&token.0).take(2).count() == 1
     }
 
-    /// Whether a login of this user has ended under a key that is empty at `now`. A change of it is
-    /// late.
+    /// Whether the key is empty and this user's login under it has ended, which would make any
+    /// update a late save.
     #[must_use]
     pub fn login_has_ended(
         &self,
@@ -113,8 +109,8 @@ impl State {
                 .any(|session| session.user_id.as_deref() == user_id)
     }
 
-    /// The sessions under keys of an application that `is_wanted` accepts, oldest first: those with a
-    /// start index from `from` on, at most `most`. Also returns the index at which to continue.
+    /// Returns up to `limit` active stored sessions that match `filter`, oldest first from start
+    /// index `from`, along with the index to resume from.
     #[must_use]
     pub fn stored_page(
         &self,
@@ -146,7 +142,6 @@ impl State {
         self.indexes.data_bytes
     }
 
-    /// How many sessions visitors have who have not logged in.
     #[must_use]
     pub fn visitors(&self) -> u64 {
         self.indexes.visitors.len()

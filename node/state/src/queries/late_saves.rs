@@ -2,7 +2,7 @@
 //!
 //! A real login reads its key before it saves, so a save is late unless the key has been read since
 //! the session ended. However, the redirect after a logout is also a read. An application can
-//! therefore have a *quarantine*, a period after the ending during which reads don't count.
+//! therefore have a *quarantine*, a period after a session ends during which reads don't count.
 
 use crate::State;
 use curfew_model::codec::{APPLICATIONS_LEVEL, PLAIN_KEYS_LEVEL, QUARANTINE_LEVEL};
@@ -17,8 +17,8 @@ use std::sync::Arc;
 pub(crate) const REPLACED: &str = "the application has ended the login";
 
 impl State {
-    /// If the save is late, returns the tombstone that blocks it and the reason. `present` is the
-    /// active session under the key.
+    /// If the save is late, returns the tombstone that blocks it and the reason. `current` is the
+    /// key's active session.
     #[must_use]
     pub fn blocking_tombstone(
         &self,
@@ -36,7 +36,8 @@ impl State {
         }
         self.sessions_under(&put.token, &put.client_id)
             .filter(|session| session.ended.is_some() && session.user_id == put.user_id)
-            // Caches delete and store again, so a deleted key is closed only to its own framework.
+            // Caches delete and re-create keys, so a deletion only blocks saves by the same
+            // framework.
             .filter(|ended| !was_deleted(ended) || own_key(ended).writer == put.writer)
             .find_map(|ended| {
                 let reason = self.drop_reason(&ended, present, put)?;
@@ -127,7 +128,7 @@ impl State {
             SessionWriter::Unknown(()) => true,
         };
         let has_passed = match self.session_status(ended, now) {
-            // After a clock recovery, the ending can be in the future.
+            // After a clock recovery, the end time can be in the future.
             SessionStatus::Ended(ending) => now.0.abs_diff(ending.at.0) >= quarantine_ms,
             SessionStatus::Expired(_) | SessionStatus::Active => false,
         };
@@ -137,7 +138,7 @@ impl State {
         (is_relevant && new != old).then_some(new)
     }
 
-    /// The key record of the tombstone that most recently blocked a save under a key.
+    /// Returns the key record of the tombstone that most recently blocked a save to this key.
     #[must_use]
     pub fn last_drop(&self, token: &TokenHash, client_id: &str) -> Option<StoredSessionKey> {
         let keys = self
@@ -148,7 +149,7 @@ impl State {
     }
 }
 
-/// Whether any read after the ending is enough to let this save through.
+/// Whether any read after the session ended is enough to allow this save.
 fn is_exempt_from_quarantine(ended: &Session, put: &StoreSession, may_restore: bool) -> bool {
     let digest = put.facts.value_digest;
     // The login form may be saving a new CSRF token.
@@ -170,7 +171,7 @@ pub(crate) fn was_deleted(session: &Session) -> bool {
     session.own_key.is_some_and(|key| key.notes.was_deleted)
 }
 
-/// A session's key record. A session that was created through HTTP has an empty one.
+/// Returns a session's key record, or an empty one if the session was created through HTTP.
 pub(crate) fn own_key(session: &Session) -> StoredSessionKey {
     session.own_key.unwrap_or(StoredSessionKey {
         writer: SessionWriter::Unknown(()),

@@ -1,4 +1,4 @@
-//! The queries that readers use.
+//! General read-only queries on the state.
 
 use crate::bounds::REMEMBERED_MAX_MS;
 use crate::index::live::UserHash;
@@ -18,11 +18,11 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
-/// How many sessions one search for the sessions of an application visits at most.
+/// Maximum sessions scanned per call when listing an application's sessions.
 const VISITED_MAX: usize = 5_000;
 
 impl State {
-    /// The identity of the cluster; `None` before its first command.
+    /// Returns the cluster's identity, or `None` before initialization.
     #[must_use]
     pub fn cluster(&self) -> Option<&ClusterFacts> {
         self.tables.cluster.only().map(|it| &**it)
@@ -35,7 +35,7 @@ impl State {
             .is_some_and(|facts| facts.format_level >= level)
     }
 
-    /// `iss` of every new JWT; `None` before the first command.
+    /// Returns the `iss` claim for new JWTs, or `None` before initialization.
     #[must_use]
     pub fn issuer(&self) -> Option<&str> {
         let changed = self
@@ -46,8 +46,8 @@ impl State {
         changed.or_else(|| self.cluster().map(|facts| facts.issuer.as_str()))
     }
 
-    /// The issuers before the current one. Their JWTs stay valid until they expire or their key
-    /// ends.
+    /// Returns the previous issuers, whose JWTs remain valid until they expire or their signing key
+    /// is retired or withdrawn.
     pub fn earlier_issuers(&self) -> impl Iterator<Item = &str> {
         self.tables
             .issuers
@@ -56,7 +56,7 @@ impl State {
             .flat_map(|issuers| issuers.earlier.iter().map(String::as_str))
     }
 
-    /// `typ` of every new JWT.
+    /// Returns the `typ` header for new JWTs.
     #[must_use]
     pub fn jwt_typ(&self) -> JwtTyp {
         self.tables
@@ -65,27 +65,28 @@ impl State {
             .map_or(JwtTyp::AccessToken(()), |typ| **typ)
     }
 
-    /// The settings that all nodes share; the default ones before the first command.
+    /// Returns the cluster-wide policy, or the default policy before initialization.
     #[must_use]
     pub fn policy(&self) -> &Arc<Policy> {
         &self.policy_in_force().policy
     }
 
-    /// The policy with its version, and with the bounds of earlier policies that still count.
+    /// Returns the policy along with its version and any limits carried over from previous
+    /// policies.
     #[must_use]
     pub fn policy_in_force(&self) -> &Arc<PolicyInForce> {
         self.tables.policy.only().unwrap_or(&self.unformed.policy)
     }
 
-    /// How long a revocation made at `now` must be retained, milliseconds.
+    /// Returns how long a revocation made at `now` must be retained.
     #[must_use]
     pub fn revocation_retention_ms(&self, now: Timestamp) -> u64 {
         self.policy_in_force()
             .retention_ms(now, self.longest_jwt_ttl_seconds())
     }
 
-    /// Until when a revocation must be retained. This is the time that was set when it was made, or
-    /// a later one if the policy has become wider since.
+    /// Returns a revocation's original retention deadline, or a later one if the policy now
+    /// requires it.
     #[must_use]
     pub(crate) fn known_until(&self, entry: &RevocationEntry, now: Timestamp) -> Timestamp {
         entry
@@ -93,19 +94,19 @@ impl State {
             .max(entry.at.plus_ms(self.revocation_retention_ms(now)))
     }
 
-    /// The signing keys; none before the first command.
+    /// Returns the keyring, which is empty before initialization.
     #[must_use]
     pub fn keyring(&self) -> &Arc<Keyring> {
         self.tables.keyring.only().unwrap_or(&self.unformed.keyring)
     }
 
-    /// The hash of the root API key; `None` before the first command.
+    /// Returns the hash of the root API key, or `None` before initialization.
     #[must_use]
     pub fn root_key(&self) -> Option<&SecretHash> {
         self.tables.root_key.only().map(|it| &it.hash)
     }
 
-    /// The node id that was retired together with this store.
+    /// Returns the ID of the retired node that used this store, if any.
     #[must_use]
     pub fn retired_store(&self, store_uuid: StoreUuid) -> Option<NodeId> {
         self.tables
@@ -115,14 +116,13 @@ impl State {
             .map(|it| it.node_id)
     }
 
-    /// What was revoked after the last compromise, or `None` if there has not been one.
     #[must_use]
     pub fn stolen_ended(&self) -> Option<&StolenEnded> {
         self.tables.stolen_ended.only().map(|it| &**it)
     }
 
-    /// What the command `RevokeExposed` would end at `now`. If it keeps the sessions, `kept_except` says
-    /// how many end anyway.
+    /// Counts the credentials that `RevokeExposed` would revoke at `now`. `exposed_sessions` is the
+    /// number of sessions to revoke, or `None` to revoke all of them.
     #[must_use]
     pub fn stolen(&self, now: Timestamp, kept_except: Option<u64>, keep_api_keys: bool) -> Stolen {
         let keyring = self.keyring();
@@ -142,8 +142,7 @@ impl State {
         }
     }
 
-    /// The API keys whose secret was revoked after the last compromise and has not been replaced
-    /// yet.
+    /// Returns the API keys that have not been given a new secret since the last compromise.
     pub fn api_keys_without_secret(&self) -> impl Iterator<Item = &Arc<ApiKey>> {
         let ended_at = self.stolen_ended().map(|ended| ended.at);
         self.tables
@@ -152,7 +151,7 @@ impl State {
             .filter(move |key| ended_at.is_some() && key.rotated_at == ended_at)
     }
 
-    /// The store that used this node id before it was retired; `None` if the id is not retired.
+    /// Returns the UUID of a retired node's store, or `None` if the node is not retired.
     #[must_use]
     pub fn retired(&self, node_id: NodeId) -> Option<StoreUuid> {
         self.tables.retired.get(node_id).map(|it| it.store_uuid)
@@ -161,14 +160,13 @@ impl State {
 
 /// API keys.
 impl State {
-    /// The API key of this id.
     #[must_use]
     pub fn api_key(&self, id: ApiKeyId) -> Option<&Arc<ApiKey>> {
         self.tables.api_keys.get(self.indexes.api_keys.by_id(id)?)
     }
 
-    /// The API key whose current or previous secret has this hash. [`ApiKey::status`] says whether
-    /// that secret is valid.
+    /// Finds an API key by the hash of its current or previous secret. Use [`ApiKey::status`] to
+    /// check whether that secret is valid.
     #[must_use]
     pub fn api_key_by_hash(&self, hash: &SecretHash) -> Option<&Arc<ApiKey>> {
         self.tables
@@ -176,13 +174,12 @@ impl State {
             .get(self.indexes.api_keys.by_hash(hash)?)
     }
 
-    /// Whether an API key has this name.
     #[must_use]
     pub fn has_api_key_named(&self, name: &str) -> bool {
         self.indexes.api_keys.has_name(name)
     }
 
-    /// A page of the API keys, oldest first: those with an index above `after`, at most `limit`.
+    /// Returns up to `limit` API keys created after index `after`, oldest first.
     #[must_use]
     pub fn api_keys_after(&self, after: Option<LogIndex>, limit: usize) -> Vec<Arc<ApiKey>> {
         let Some(from) = after.map_or(Some(0), |index| index.checked_add(1)) else {
@@ -196,8 +193,7 @@ impl State {
             .collect()
     }
 
-    /// Whether the secret with this hash is still valid at `now`. It may belong to the root key or
-    /// to another API key.
+    /// Whether `hash` matches the root key or an API key secret that is valid at `now`.
     #[must_use]
     pub fn still_opens(&self, hash: &SecretHash, now: Timestamp) -> bool {
         let of_api_key = || {
@@ -207,7 +203,6 @@ impl State {
         self.root_key() == Some(hash) || of_api_key()
     }
 
-    /// The ends of the audit log, and how many entries it keeps.
     #[must_use]
     pub fn audit_chain(&self) -> AuditChain {
         self.tables
@@ -216,38 +211,38 @@ impl State {
             .map_or_else(AuditChain::default, |chain| **chain)
     }
 
-    /// Whether the audit log still deletes the oldest entries whatever their kind.
+    /// Whether `ShareAuditLog` has yet to be applied. Until then, the oldest audit entries are
+    /// deleted regardless of their kind.
     #[must_use]
     pub fn must_share_audit_log(&self) -> bool {
         self.tables.audit_shares.only().is_none()
     }
 
-    /// The entries of the audit log with an index above `after`, oldest first.
+    /// Returns the audit entries with an index above `after`, oldest first.
     pub fn audit_after(&self, after: u64) -> impl Iterator<Item = &Arc<AuditEntry>> {
         self.tables
             .audit
             .range((Bound::Excluded(after), Bound::Unbounded))
     }
 
-    /// The invitation of this id.
     #[must_use]
     pub fn invitation(&self, id: InvitationId) -> Option<&Arc<Invitation>> {
         self.invitations().find(|invitation| invitation.id == id)
     }
 
-    /// All invitations, oldest first, including closed ones.
+    /// Returns all invitations, including expired and used ones, oldest first.
     pub fn invitations(&self) -> impl Iterator<Item = &Arc<Invitation>> {
         self.tables.invitations.values()
     }
 
-    /// The oldest invitation that expired long enough ago to be deleted.
+    /// Returns the oldest invitation that expired long enough ago to be deleted.
     pub(crate) fn old_invitation(&self, now: Timestamp) -> Option<LogIndex> {
         self.invitations()
             .find(|invitation| now.ms_since(invitation.expires_at) >= EXPIRED_INVITATION_LIFE_MS)
             .map(|invitation| invitation.index)
     }
 
-    /// The API key that expired first, if it expired long enough ago to be deleted.
+    /// Returns an API key that expired long enough ago to be deleted.
     pub(crate) fn old_api_key(&self, now: Timestamp) -> Option<&Arc<ApiKey>> {
         let (_, index) = self
             .indexes
@@ -260,7 +255,7 @@ impl State {
 
 /// Sessions.
 impl State {
-    /// The session of this id, active or ended.
+    /// Looks up an active or ended session by ID.
     #[must_use]
     pub fn session(&self, id: &SessionId) -> Option<Arc<Session>> {
         self.indexes
@@ -270,14 +265,14 @@ impl State {
             .find(|session| session.id == *id)
     }
 
-    /// The session that has this token now, active or ended. Under a key of an application, sessions
-    /// follow each other: this is the newest.
+    /// Looks up an active or ended session by token. Applications can reuse a key for successive
+    /// sessions, in which case this returns the newest.
     #[must_use]
     pub fn session_by_token(&self, token: &TokenHash) -> Option<Arc<Session>> {
         self.sessions_by_token(token).next()
     }
 
-    /// All sessions that had this token, newest first.
+    /// Returns all sessions with this token, newest first.
     pub fn sessions_by_token(&self, token: &TokenHash) -> impl Iterator<Item = Arc<Session>> {
         self.indexes
             .by_token
@@ -287,13 +282,13 @@ impl State {
             .filter(move |session| session.token == *token)
     }
 
-    /// The session that the entry of this index started, active or ended.
+    /// Looks up an active or ended session by its start index.
     #[must_use]
     pub fn session_by_rev(&self, rev: LogIndex) -> Option<Arc<Session>> {
         self.tables.sessions.get(rev).map(Arc::new)
     }
 
-    /// The row of a session, if it has exactly this record.
+    /// Returns the session's row, provided that the stored record equals `session`.
     #[must_use]
     pub fn row_of(&self, session: &Session) -> Option<SessionRow> {
         self.has_record(session)
@@ -301,13 +296,13 @@ impl State {
             .flatten()
     }
 
-    /// Whether the stored record of a session is exactly this one.
+    /// Whether the stored record equals `session`.
     #[must_use]
     pub fn has_record(&self, session: &Session) -> bool {
         self.tables.sessions.has_record(session)
     }
 
-    /// Whether a session still has this row, and no revocation of many sessions has ended it.
+    /// Whether the row is still current and its session is not covered by a bulk revocation.
     #[must_use]
     pub fn is_unchanged(&self, row: &SessionRow) -> bool {
         let is_revoked = || {
@@ -318,8 +313,8 @@ impl State {
         self.tables.sessions.has(row) && !(has_pending && is_revoked())
     }
 
-    /// The earliest bulk ending that covers a session, regardless of its record. It comes from
-    /// either a cutoff or a compromise recovery.
+    /// Returns the earliest cutoff or compromise recovery that covers the session, ignoring the
+    /// status in its record.
     pub(crate) fn pending_ending(&self, session: &Session) -> Option<Ending> {
         let cutoff = self
             .indexes
@@ -329,11 +324,10 @@ impl State {
         endings.min_by_key(|ending| ending.index)
     }
 
-    /// The status of a session at `now`. It follows from the session's record, the wide revocations
-    /// that cover it, and its deadline.
+    /// Computes a session's status at `now` from its record, its deadline, and any bulk
+    /// revocations.
     ///
-    /// If the deadline had passed before the wide revocation, the session counts as expired and not
-    /// as revoked.
+    /// A session whose deadline passed before the bulk revocation counts as expired, not revoked.
     #[must_use]
     pub fn session_status(&self, session: &Session, now: Timestamp) -> SessionStatus {
         if session.ended.is_none()
@@ -347,7 +341,7 @@ impl State {
         session.status_by_record(now)
     }
 
-    /// A page of a user's sessions, oldest first: those with `rev` above `after`, at most `limit`.
+    /// Returns up to `limit` of a user's sessions with a `rev` above `after`, oldest first.
     #[must_use]
     pub fn sessions_of_user(
         &self,
@@ -380,7 +374,7 @@ impl State {
             .collect()
     }
 
-    /// The active sessions of a user, newest first, at most `most`.
+    /// Returns up to `limit` of a user's active sessions, newest first.
     #[must_use]
     pub fn newest_sessions_of_user(
         &self,
@@ -392,9 +386,8 @@ impl State {
         sessions.rev().take(most).collect()
     }
 
-    /// The start indexes of the active sessions that an application's API keys have started, oldest
-    /// first, and the index at which to continue the search. One call visits a limited number of
-    /// sessions, because writers wait meanwhile.
+    /// Returns the start indexes of an application's active sessions, oldest first, and the index
+    /// to resume from. Each call scans a limited number of sessions because it blocks writers.
     #[must_use]
     pub fn sessions_of_application(
         &self,
@@ -425,7 +418,7 @@ impl State {
         (found, None)
     }
 
-    /// The active sessions of a user, oldest first.
+    /// Returns a user's active sessions, oldest first.
     pub(crate) fn active_sessions_of(
         &self,
         user: UserHash,
@@ -442,7 +435,7 @@ impl State {
         })
     }
 
-    /// How many sessions a revocation would end at `now`.
+    /// Counts the sessions that `selector` would revoke at `now`.
     #[must_use]
     pub fn count_revocable(&self, selector: &Selector, now: Timestamp) -> u64 {
         match selector {
@@ -473,9 +466,8 @@ impl State {
         })
     }
 
-    /// How many active sessions of a user `counts` accepts. Exact up to
-    /// [`USER_COUNTED_EXACTLY_MAX`]. Above it, the count also includes the sessions that `counts`
-    /// rejects, and expired sessions whose ending no entry has recorded yet.
+    /// Counts a user's active sessions that match `filter`. Above [`USER_EXACT_COUNT_MAX`], this is
+    /// an upper bound that ignores `filter` and includes sessions not yet marked as expired.
     pub(crate) fn count_active_of(
         &self,
         user: UserHash,
@@ -491,7 +483,8 @@ impl State {
             .count() as u64
     }
 
-    /// Exact up to [`COUNTED_EXACTLY_MAX`]. Above it, as [`State::count_active_of`].
+    /// Counts the active sessions below `rev`. Above [`EXACT_COUNT_MAX`], the count includes
+    /// sessions not yet marked as expired.
     pub(crate) fn count_active_below(&self, rev: LogIndex, now: Timestamp) -> u64 {
         let at_most = self.indexes.active_below(rev);
         if at_most > COUNTED_EXACTLY_MAX {
@@ -507,11 +500,10 @@ impl State {
             .count() as u64
     }
 
-    /// The lowest start index from which on every session started at `moment` or later. Start
-    /// indexes rise with time, so a binary search finds it without visiting all sessions.
+    /// Returns the lowest start index from which all sessions started at or after `time`. Start
+    /// indexes increase with time, which allows a binary search.
     pub(crate) fn first_rev_from(&self, moment: Timestamp) -> LogIndex {
-        // Sessions that started before time was set back have ended, and their times cannot be
-        // compared.
+        // Skip sessions that predate a clock recovery: they have ended, and their times are wrong.
         let set_back = self.tables.time.only().map_or(0, |time| time.recovered_by);
         let (mut low, mut high) = (set_back, self.last_applied + 1);
         while low < high {
@@ -531,25 +523,24 @@ impl State {
         low
     }
 
-    /// How many sessions are active. The count includes expired sessions whose ending no entry has
-    /// recorded yet.
+    /// Counts the active sessions, including any not yet marked as expired.
     #[must_use]
     pub fn active_sessions(&self) -> u64 {
         self.indexes.active_below(LogIndex::MAX)
     }
 
-    /// How many sessions have an ending in their record.
+    /// Counts the sessions that are marked as ended.
     #[must_use]
     pub fn tombstones(&self) -> u64 {
         self.indexes.users.ended_sessions()
     }
 }
 
-/// The work for the periodic tasks. A row whose time is later than now is from a time that was set
-/// back. It would never become old, and nothing relies on it, so it counts as old.
+/// Queries for the maintenance tasks. Rows dated in the future predate a clock recovery. They are
+/// treated as expired, because nothing relies on them and they would otherwise never age out.
 impl State {
-    /// The `rev` and the deadline of expired sessions whose ending no record has yet. Earliest
-    /// deadline first, at most `max`.
+    /// Returns the `rev` and deadline of up to `max` sessions that need to be marked as expired,
+    /// earliest deadline first.
     #[must_use]
     pub fn due(&self, now: Timestamp, max: usize) -> Vec<(LogIndex, Timestamp)> {
         self.indexes
@@ -560,7 +551,7 @@ impl State {
             .collect()
     }
 
-    /// How many sessions have ended by a wide revocation, but have no ending in their record yet.
+    /// Counts the sessions that were revoked in bulk but are not yet marked as ended.
     #[must_use]
     pub fn endings_to_finalize(&self) -> u64 {
         self.indexes.live.len() - self.active_sessions()
@@ -588,7 +579,7 @@ impl State {
             || self.tables.exclusions.len() > 0 && !self.needs_exclusions()
     }
 
-    /// Whether the audit log has too many entries, or its first one is too old.
+    /// Whether the audit log exceeds its size or age limit.
     pub(crate) fn has_audit_to_forget(&self, now: Timestamp) -> bool {
         let (chain, entries) = (self.audit_chain(), &self.tables.audit);
         entries.len() as u64 > chain.entries_max
@@ -610,10 +601,10 @@ impl State {
             .or_else(|| from_the_future(&self.indexes.key_ends))
     }
 
-    /// The oldest revocation that is no longer needed. It is kept for an additional
-    /// `max_staleness`, for nodes that learned of it late. The revocation of a clock recovery is
-    /// kept for years, so the search passes over it. That is safe, because a subscriber from before
-    /// the recovery must start again anyway.
+    /// Returns the oldest revocation that is no longer needed, allowing an extra `max_staleness`
+    /// for nodes that learned of it late. Clock recovery revocations are retained for years, so the
+    /// search skips them. This is safe because subscribers must resynchronize after a recovery
+    /// anyway.
     pub(crate) fn old_revocation(&self, now: Timestamp) -> Option<LogIndex> {
         let margin_ms = self.policy_in_force().max_staleness_ms(now);
         let useless = |it: &&Arc<RevocationEntry>| {
@@ -628,7 +619,7 @@ impl State {
             .map(|it| it.index)
     }
 
-    /// The oldest remembered outcome, if its command can no longer be repeated.
+    /// Returns the oldest stored outcome, if its command can no longer be retried.
     pub(crate) fn old_outcome(&self, now: Timestamp) -> Option<LogIndex> {
         self.tables
             .outcomes
@@ -640,7 +631,7 @@ impl State {
 
 /// Revocations.
 impl State {
-    /// The retained revocation entries with `after < index <= upto`, in order, at most `max`.
+    /// Returns up to `max` retained revocation entries with `after < index <= up_to`, in order.
     #[must_use]
     pub fn revocations_after(
         &self,
@@ -660,14 +651,14 @@ impl State {
         }
     }
 
-    /// The last retained revocation entry at or below an index.
+    /// Returns the last retained revocation entry at or below `index`.
     #[must_use]
     pub fn last_revocation_upto(&self, index: LogIndex) -> Option<&Arc<RevocationEntry>> {
         self.tables.revocations.range(..=index).next_back()
     }
 
-    /// The highest index of a revocation that was deleted; 0 if there is none. A subscriber whose
-    /// position is below it has missed a revocation.
+    /// Returns the highest index of any pruned revocation, or 0. A subscriber whose position is
+    /// below it has missed a revocation.
     #[must_use]
     pub fn revocations_floor(&self) -> LogIndex {
         self.floor().revocations

@@ -6,7 +6,7 @@ use curfew_model::domain::{LogIndex, Timestamp};
 use std::collections::BTreeSet;
 
 impl State {
-    /// How many more logins fit, or `None` while that is at least a tenth of `sessions_max`.
+    /// Returns how many more logins fit, or `None` if at least 10% of `sessions_max` is free.
     /// Anonymous sessions and old tombstones count as free capacity, because a login can evict
     /// them.
     #[must_use]
@@ -24,12 +24,12 @@ impl State {
             ))
             .take(usize::try_from(wanted).unwrap_or(usize::MAX));
         let places = (max + old.count() as u64).saturating_sub(taken);
-        // Also above a lowered limit, a login takes the place of a visitor.
+        // A login can evict an anonymous session even if a lowered limit is already exceeded.
         Some(places.max(self.visitors())).filter(|places| *places < plenty)
     }
 
-    /// The oldest tombstone, if it was kept for more than `ms`. One that tells late writes is kept
-    /// for at least [`KEY_TOMBSTONE_LIFE_MIN_MS`].
+    /// Finds a tombstone older than `age_ms`. Tombstones of stored sessions detect late saves, so
+    /// they are retained for at least [`STORED_TOMBSTONE_RETENTION_MIN_MS`].
     pub(crate) fn tombstone_older_than(&self, ms: u64, now: Timestamp) -> Option<LogIndex> {
         let key_ms = ms.max(KEY_TOMBSTONE_LIFE_MIN_MS);
         older_than(&self.indexes.ends, ms, now)

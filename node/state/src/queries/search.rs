@@ -6,12 +6,12 @@ use crate::index::live::UserHash;
 use curfew_model::codec::decode_head;
 use curfew_model::domain::{LogIndex, Session, SessionStatus, Timestamp};
 
-/// How many live sessions of a user are read for a count, and how many ended ones.
+/// Maximum sessions to decode when counting. Applies separately to live and ended sessions.
 const READ_MAX: usize = if cfg!(test) { 4 } else { 500 };
-/// How many entries of each index are visited for the count of a user who has more.
+/// Maximum entries to scan in each index when counting a user's sessions.
 const COUNTED_MAX: usize = 100_000;
 
-/// The stored row of a session. Reading one member of it is many times faster than decoding it.
+/// An encoded session row. Reading a single field is much faster than decoding the entire row.
 #[derive(Clone, Copy)]
 pub struct StoredSession<'a> {
     /// The start index of the session.
@@ -19,46 +19,41 @@ pub struct StoredSession<'a> {
     row: &'a [u8],
 }
 
-/// The first members of [`Session`]: `id`, `rev` and `user_id`.
+/// The leading fields of [`Session`]: `id`, `rev`, and `user_id`.
 type UpToUser<'a> = ([u8; 16], u64, &'a str);
-/// The same, then `token` and `client_id`.
+/// Extends [`UserPrefix`] with `token` and `client_id`.
 type UpToClient<'a> = (UpToUser<'a>, [u8; 32], &'a str);
-/// The same, then three moments, `idle_timeout_ms` and `attributes`.
+/// Extends [`ClientPrefix`] with three timestamps, `idle_timeout_ms`, and `attributes`.
 type UpToAttributes<'a> = (UpToClient<'a>, u64, u64, u64, Option<u64>, &'a str);
 
 impl<'a> StoredSession<'a> {
-    /// As [`Session::user`].
     #[must_use]
     pub fn user(self) -> &'a str {
         decode_head::<UpToUser>(self.row).map_or("", |head| head.2)
     }
 
-    /// As [`Session::client_id`].
     #[must_use]
     pub fn client_id(self) -> &'a str {
         decode_head::<UpToClient>(self.row).map_or("", |head| head.2)
     }
 
-    /// As [`Session::attributes`].
     #[must_use]
     pub fn attributes(self) -> &'a str {
         decode_head::<UpToAttributes>(self.row).map_or("", |head| head.5)
     }
 }
 
-/// How many sessions a user or an address has.
+/// Session counts for a user or an IP address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SessionCounts {
-    /// The active sessions.
     pub active: u64,
-    /// The sessions that have ended, and whose record is still kept.
+    /// Ended sessions that still have a tombstone.
     pub ended: u64,
-    /// When one of them was last seen.
+    /// The most recent activity in any of the sessions.
     pub last_seen_at: Timestamp,
 }
 
 impl SessionCounts {
-    /// Counts a session.
     pub fn add(&mut self, session: &Session, status: &SessionStatus) {
         match status {
             SessionStatus::Active => self.active += 1,
@@ -69,15 +64,15 @@ impl SessionCounts {
 }
 
 impl State {
-    /// The sessions below a start index, active and ended ones, newest first. The caller takes only
-    /// a few hundred while it holds the lock.
+    /// Iterates over active and ended sessions below a start index, newest first. Callers should
+    /// take only a few hundred at a time while holding the lock.
     pub fn stored_sessions(&self, below: LogIndex) -> impl Iterator<Item = StoredSession<'_>> {
         let rows = self.tables.sessions.stored_below(below);
         rows.map(|(rev, row)| StoredSession { rev: *rev, row })
     }
 
-    /// The start indexes of a user's sessions below `below`, newest first, at most `most`. Sessions
-    /// with an ending in their record are among them only if `with_ended`.
+    /// Returns the start indexes of up to `limit` of a user's sessions before `below`, newest
+    /// first.
     #[must_use]
     pub fn newest_revs_of_user(
         &self,
@@ -97,10 +92,10 @@ impl State {
         revs
     }
 
-    /// Counts the sessions of a user.
+    /// Counts a user's sessions.
     ///
-    /// Only the newest sessions are read. If the user has more, the counts come from the indexes,
-    /// where an expired session is active until an entry records its ending.
+    /// Only the newest sessions are decoded. If the user has more, the counts come from the
+    /// indexes, which treat a session as active until it is marked as expired.
     #[must_use]
     pub fn count_sessions_of_user(&self, user: &str, now: Timestamp) -> SessionCounts {
         let user = UserHash::for_user(Some(user));

@@ -8,34 +8,31 @@ use curfew_model::domain::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How many sessions one count visits for each cause of an ending that no record has yet.
+/// Maximum unfinalized sessions to scan for each cause (expiry, cutoff, or compromise).
 const PENDING_VISITED_MAX: usize = 1_000;
 /// How long an ended login remains evidence that the user fields are correct.
 const LOGIN_EVIDENCE_MS: u64 = 7 * 86_400_000;
 
-/// Counts stored sessions that have no ending in their record.
+/// Counts of the stored sessions that are not marked as ended.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct StoredCounts {
-    /// All of them.
     pub sessions: u64,
-    /// Those with a user.
     pub with_user: u64,
-    /// Those whose value could not be read.
+    /// Sessions whose value could not be parsed.
     pub unreadable: u64,
-    /// Those with a user whose lifetime the policy has cut.
+    /// Logins whose lifetime was capped by the policy.
     pub cut_logins: u64,
-    /// The same without a user.
+    /// Anonymous sessions whose lifetime was capped by the policy.
     pub cut_visitors: u64,
-    /// The sessions for which the application set no lifetime, excluding the logins of known
-    /// frameworks. They may be permanent records.
+    /// Sessions without a TTL, excluding logins from known frameworks. These may be permanent data.
     pub without_lifetime: u64,
-    /// The logins that started under the key of a revoked login of their user.
+    /// Logins that reuse the key of the same user's revoked login.
     pub returned: u64,
-    /// The logins in `with_reusable_key` that were seen to get a new key.
+    /// The subset of `with_reusable_key` that was observed to get a new key at login.
     pub with_new_key: u64,
-    /// The logins of a framework that may use the key of an ended session again.
+    /// Logins from frameworks that may reuse the key of an ended session.
     pub with_reusable_key: u64,
-    /// The logins that were restored from a remember-me cookie.
+    /// Logins restored from a remember-me cookie.
     pub remembered: u64,
 }
 
@@ -104,14 +101,14 @@ impl StoredIndex {
 }
 
 impl State {
-    /// The fields and the import of an application, if it has ever had one of them.
+    /// Returns the application's stored-session settings and import state, if any.
     #[must_use]
     pub fn store_of(&self, application: &str) -> Option<&Arc<ApplicationStore>> {
         let index = self.indexes.stores.get(application)?;
         self.tables.stores.get(*index)
     }
 
-    /// The version of an application's fields; 0 if it has none.
+    /// Returns the version of the application's field configuration, or 0 if it has none.
     #[must_use]
     pub fn fields_version(&self, application: &str) -> LogIndex {
         self.store_of(application).map_or(0, |it| it.fields_version)
@@ -135,7 +132,7 @@ impl State {
             || self.stored_in(application).with_user > 0
     }
 
-    /// How many bytes the plain values of an application may have.
+    /// Returns the application's quota for non-session values, in bytes.
     #[must_use]
     pub fn plain_quota(&self, application: &str) -> u64 {
         let own = self
@@ -144,7 +141,7 @@ impl State {
         own.unwrap_or(PLAIN_QUOTA_DEFAULT_BYTES)
     }
 
-    /// The applications whose stored keys have yet to follow their patterns.
+    /// Returns the applications whose keys are being migrated after a pattern change.
     pub fn moving_stores(&self) -> impl Iterator<Item = &Arc<ApplicationStore>> {
         self.tables.stores.values().filter(|it| it.is_moving())
     }
@@ -155,20 +152,20 @@ impl State {
         self.tables.reindex.only().map(|it| **it)
     }
 
-    /// The running reindex, if it has not yet reached the session with this start index.
+    /// Returns the running reindex if it has not yet reached the session at `rev`.
     #[must_use]
     pub fn reindex_before(&self, rev: LogIndex) -> Option<Reindex> {
         self.reindex()
             .filter(|it| (it.next..it.index).contains(&rev))
     }
 
-    /// The counts of stored sessions, by application and by the number of the database.
+    /// Returns the stored session counts by application and database number.
     #[must_use]
     pub fn stored_counts(&self) -> &BTreeMap<String, BTreeMap<u16, StoredCounts>> {
         &self.indexes.stored.0
     }
 
-    /// The counts of one application.
+    /// Sums an application's stored session counts over all databases.
     #[must_use]
     pub fn stored_in(&self, application: &str) -> StoredCounts {
         let databases = self.stored_counts().get(application).into_iter().flatten();
@@ -177,8 +174,8 @@ impl State {
         })
     }
 
-    /// How many stored sessions are active in the applications that `is_wanted` accepts. Takes
-    /// constant time. So for a moment after more than a thousand have ended together, it is too high.
+    /// Counts the active stored sessions of the applications that match `filter`. The work is
+    /// bounded, so the count is briefly too high after more than 1,000 sessions end at once.
     #[must_use]
     pub fn count_stored(&self, is_wanted: impl Fn(&str) -> bool, now: Timestamp) -> u64 {
         let wanted = self.stored_counts().iter().filter(|(it, _)| is_wanted(it));

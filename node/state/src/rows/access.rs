@@ -11,8 +11,8 @@ use curfew_model::domain::{
 };
 use serde::{Deserialize, Serialize};
 
-// Key space 12: API keys. Key: the index of the entry that created the key. Rewritten by a rotation
-// and when a use is recorded, removed when the key is revoked or has expired long ago.
+// Key space 12: API keys, keyed by the log index of their creation. Updated on rotation and use,
+// and removed on revocation or some time after expiry.
 
 impl Record for ApiKey {
     const TAG: u8 = 12;
@@ -23,10 +23,8 @@ impl Record for ApiKey {
     }
 }
 
-// Key space 4: the hash of the root API key. It has one row, without a key. Written by the first
-// command, replaced by a reset.
+// Key space 4: the root API key (a single row). Written at initialization and replaced by a reset.
 
-/// The root API key, of which the state holds only the hash.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct RootKey {
     pub(crate) hash: SecretHash,
@@ -39,8 +37,8 @@ impl Record for RootKey {
     fn key(&self) {}
 }
 
-// Key space 15: invitations. Key: the index of the entry that created the invitation. Rewritten
-// with each use, removed when the invitation is revoked or some time after it has expired.
+// Key space 15: invitations, keyed by the log index of their creation. Updated on each use, and
+// removed on revocation or some time after expiry.
 
 impl Record for Invitation {
     const TAG: u8 = 15;
@@ -51,46 +49,39 @@ impl Record for Invitation {
     }
 }
 
-// Key space 20: what was revoked after the last compromise. It has one row, with no key.
+// Key space 20: the most recent compromise recovery (a single row).
 
-/// Counts, by kind, what an attacker could use with a copy of the data and the cluster secret.
+/// Counts of the credentials available to an attacker who has the data and the cluster secret.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Stolen {
     /// Signing keys whose JWTs are accepted.
     pub signing_keys: u64,
     /// Active sessions.
     pub sessions: u64,
-    /// API keys.
     pub api_keys: u64,
-    /// Invitations for new nodes.
     pub invitations: u64,
 }
 
-/// What `RevokeExposed` has done, and what the periodic tasks still have to delete.
+/// The result of a `RevokeExposed` command and the progress of its background cleanup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StolenEnded {
-    /// The index of the entry with this command.
+    /// The log index of the command.
     pub index: LogIndex,
-    /// When the command was applied, by cluster time.
+    /// The cluster time at which the command was applied.
     pub at: Timestamp,
-    /// The id of the cluster secret that this command introduced.
+    /// The ID of the new cluster secret.
     pub secret_id: [u8; 8],
-    /// How much has ended.
     pub ended: Stolen,
-    /// Writes with an `Idempotency-Key` from this index on may still hold a stolen secret, which
-    /// has to be deleted.
+    /// Idempotent writes at or after this index may still contain compromised secrets to purge.
     pub(crate) answers_from: LogIndex,
-    /// The index of the entry that deleted the last such secret. The state is free of all stolen
-    /// secrets from there on.
+    /// The log index at which the last compromised secret was purged.
     pub clean_from: Option<LogIndex>,
-    /// How many sessions have ended although the sessions were kept.
+    /// The exposed sessions that were revoked despite `keep_sessions`.
     #[serde(with = "Since::<21>")]
     pub given_away: GivenAwayCounts,
-    /// The stored sessions from this start index up to `index` have ended, but their records do not
-    /// say so yet.
+    /// Stored sessions from this start index up to `index` are revoked but not yet marked as ended.
     #[serde(with = "Since::<21>")]
     pub(crate) stored_from: Option<LogIndex>,
-    /// How many CAs have ended.
     #[serde(with = "Since::<21>")]
     pub cas: u64,
 }
@@ -102,8 +93,8 @@ impl Record for StolenEnded {
     fn key(&self) {}
 }
 
-// Key spaces 18 and 19: the entries of the audit log by their place in the chain, and one row about
-// the chain.
+// Key space 18: audit entries, keyed by their index in the chain. Key space 19: the chain's
+// metadata (a single row).
 
 impl Record for AuditEntry {
     const TAG: u8 = 18;
@@ -114,27 +105,24 @@ impl Record for AuditEntry {
     }
 }
 
-/// The ends of the audit log, and how many entries it keeps.
+/// The endpoints of the audit log's hash chain, and its retention limits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct AuditChain {
-    /// The index of the last entry; 0 if there was none.
+    /// The index of the last entry, or 0.
     pub last: u64,
-    /// The hash of the last entry.
     pub last_hash: AuditHash,
-    /// The index of the last entry that was deleted; 0 if none was.
+    /// The index of the most recently deleted entry, or 0.
     pub deleted: u64,
-    /// The hash of the last entry that was deleted.
+    /// The hash of the most recently deleted entry.
     pub deleted_hash: AuditHash,
-    /// The most entries to keep.
     pub entries_max: u64,
-    /// For how long to keep an entry.
     #[serde(with = "Since::<22>")]
     pub retention_seconds: Option<u64>,
 }
 
 impl AuditChain {
-    /// An entry that is as far in the future is from a time that was set back. It counts too, or it
-    /// would keep all later entries.
+    /// Whether the entry is outside the retention period in either direction. After a clock
+    /// recovery, a future-dated entry would otherwise block the deletion of all later entries.
     pub(crate) fn is_too_old(&self, entry: &AuditEntry, now: Timestamp) -> bool {
         let seconds = now.0.abs_diff(entry.record.at.0) / 1_000;
         self.retention_seconds.is_some_and(|max| seconds >= max)
@@ -162,11 +150,9 @@ impl Record for AuditChain {
     fn key(&self) {}
 }
 
-// Key space 22: how the kinds of calls share the audit log. It has one row, without a key. Without
-// the row, the oldest entries are deleted whatever their kind. Earlier releases always do that.
-// They cannot read this row, so they refuse the state.
+// Key space 22: audit entry counts by kind (a single row). Without this row, the oldest entries are
+// deleted regardless of kind, as in older releases. Those releases reject a state that contains it.
 
-/// How many entries of each kind the audit log has.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct AuditShares {
     entries: [u64; AUDIT_KINDS],
@@ -185,7 +171,7 @@ impl AuditShares {
     }
 }
 
-/// The place of a kind in the stored row.
+/// Returns the kind's position in the stored array.
 fn place(kind: AuditKind) -> usize {
     match kind {
         AuditKind::Change => 0,

@@ -1,4 +1,4 @@
-//! The rows about the cluster: its identity, its time, its settings and its signing keys.
+//! The rows for the cluster's identity, time, settings, and signing keys.
 
 use crate::table::Record;
 use curfew_model::codec::{LevelNumber, Since};
@@ -7,20 +7,18 @@ use curfew_model::domain::{
 };
 use serde::{Deserialize, Serialize};
 
-// Key space 1: the identity of the cluster. It has one row, without a key. Written by the first
-// command, and when the format level rises.
+// Key space 1: the cluster's identity (a single row). Written at initialization and whenever the
+// format level is raised.
 
-/// The facts that the first command of a cluster sets. Only the format level rises later.
+/// Cluster properties that are set at initialization. Only the format level changes afterward.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterFacts {
-    /// The id of the cluster.
     pub cluster_id: ClusterId,
-    /// `iss` of every JWT, until the issuer is changed (`Issuers`).
+    /// The initial `iss` claim, which [`Issuers`] overrides.
     pub(crate) issuer: String,
-    /// `aud` of a JWT whose session names none.
+    /// The `aud` claim for sessions that don't specify an audience.
     pub default_audience: String,
-    /// The highest format level that entries and rows may have. Clusters that have never raised it
-    /// have 1.
+    /// The highest format level that entries and rows may use. It is 1 until first raised.
     #[serde(with = "LevelNumber")]
     pub format_level: u32,
     /// The clusters that this one replaces; see [`Lineage`](crate::Lineage).
@@ -38,8 +36,7 @@ impl Record for ClusterFacts {
     fn key(&self) {}
 }
 
-// Key space 2: the policy. It has one row, without a key. Written by the first command, replaced by
-// every change of the policy.
+// Key space 2: the policy (a single row). Written at initialization and on every policy change.
 
 impl Record for PolicyInForce {
     const TAG: u8 = 2;
@@ -48,15 +45,14 @@ impl Record for PolicyInForce {
     fn key(&self) {}
 }
 
-// Key space 16: the issuer, if it was ever changed. It has one row, without a key. Before the first
-// change, the issuer is in the row of the cluster.
+// Key space 16: JWT issuers (a single row). Absent until the initial issuer is changed.
 
-/// The current issuer of JWTs and the earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Issuers {
-    /// `iss` of every new JWT.
+    /// The `iss` claim for new JWTs.
     pub(crate) present: String,
-    /// Earlier issuers, the latest last. Their JWTs expire, or end with the keys that signed them.
+    /// Previous issuers, oldest first. Their JWTs remain valid until they expire or their signing
+    /// key is retired or withdrawn.
     pub(crate) earlier: Vec<String>,
 }
 
@@ -67,8 +63,7 @@ impl Record for Issuers {
     fn key(&self) {}
 }
 
-// Key space 17: the type of the JWTs, if it was ever changed. It has one row, without a key. Before
-// the first change, the type is `at+jwt`.
+// Key space 17: the JWT `typ` header (a single row). If the row is absent, the type is `at+jwt`.
 
 impl Record for JwtTyp {
     const TAG: u8 = 17;
@@ -77,14 +72,12 @@ impl Record for JwtTyp {
     fn key(&self) {}
 }
 
-// Key space 21: the bound on the bytes of all sessions. It has one row, without a key. Without the
-// row there is no bound. Earlier releases apply entries without a bound. They cannot read this row,
-// so they refuse the state.
+// Key space 21: the limit on total session size (a single row). Without this row there is no limit,
+// as in older releases. Those releases reject a state that contains it.
 
-/// The bound on the bytes of all sessions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct BytesBound {
-    /// How many bytes a session may have on average when there are `sessions_max`.
+    /// The maximum average session size in bytes when the cluster holds `sessions_max` sessions.
     pub(crate) average: u64,
 }
 
@@ -95,8 +88,8 @@ impl Record for BytesBound {
     fn key(&self) {}
 }
 
-// Key space 3: the signing keys, with encrypted private keys. It has one row, without a key.
-// Written by the first command, replaced by every change of the keys.
+// Key space 3: the signing keys, with their private keys encrypted (a single row). Written at
+// initialization and on every key change.
 
 impl Record for Keyring {
     const TAG: u8 = 3;
@@ -105,8 +98,8 @@ impl Record for Keyring {
     fn key(&self) {}
 }
 
-// Key space 29: the CAs, with encrypted private keys. It has one row, without a key, from the time
-// when a node needs a CA.
+// Key space 29: the CAs, with their private keys encrypted (a single row). Absent until a node
+// needs a CA.
 
 impl Record for CaRing {
     const TAG: u8 = 29;
@@ -115,16 +108,15 @@ impl Record for CaRing {
     fn key(&self) {}
 }
 
-// Key space 10: the cluster time of the last entry. It has one row, without a key. The time only
-// rises, unless an operator sets it back.
+// Key space 10: the cluster time of the last entry (a single row). The time is monotonic except
+// during a clock recovery.
 
-/// The cluster time, and how often it was set back.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ClusterTime {
     pub(crate) last_at: Timestamp,
-    /// How often cluster time was set back.
+    /// The number of clock recoveries so far.
     pub(crate) recoveries: u16,
-    /// The index of the entry that last set it back; 0 if none did.
+    /// The log index of the last clock recovery, or 0.
     pub(crate) recovered_by: LogIndex,
 }
 
@@ -135,14 +127,12 @@ impl Record for ClusterTime {
     fn key(&self) {}
 }
 
-// Key space 9: retired node ids. Key: the id of the node. Written when a node is removed, never
-// deleted.
+// Key space 9: retired nodes, keyed by node ID. Written when a node is removed, and never deleted.
 
-/// A node id that cannot be used again.
+/// A removed node, whose ID cannot be reused.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct RetiredNode {
     pub(crate) node_id: NodeId,
-    /// The store that used the id.
     pub(crate) store_uuid: StoreUuid,
 }
 

@@ -39,7 +39,6 @@ use curfew_model::domain::{
     RevocationEntry, Session, Webhook,
 };
 
-/// All tables of the state.
 #[derive(Clone, Default)]
 pub(crate) struct StateTables {
     pub(crate) cluster: Table<ClusterFacts>,
@@ -82,7 +81,7 @@ pub(crate) struct StateTables {
 }
 
 impl StateTables {
-    /// All rows in key order.
+    /// Returns all rows in key order.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         (self.cluster.rows())
             .chain(self.policy.rows())
@@ -131,8 +130,8 @@ impl StateTables {
         empty.with_rows(self.rows())
     }
 
-    /// Replaces a row by that of an earlier state, if both are equal. Only for the kinds that need much
-    /// memory.
+    /// Saves memory by sharing a row's allocation with `previous` if the rows are equal. Only the
+    /// largest tables are shared.
     pub(crate) fn share(&mut self, key: &[u8], earlier: &Self) {
         match key.first() {
             Some(&Session::TAG) => self.sessions.share(key, &earlier.sessions),
@@ -141,7 +140,7 @@ impl StateTables {
         }
     }
 
-    /// Loads one row of a snapshot or of the store.
+    /// Loads one row from a snapshot or the store.
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         match *key.first().ok_or(LoadError::EmptyKey)? {
             ClusterFacts::TAG => self.cluster.load(key, value),

@@ -1,37 +1,31 @@
-//! The rows that remember the results of writes, so that a retried write is applied only once.
+//! The rows that store the results of writes, so that a retried write is applied only once.
 
 use crate::table::Record;
 use curfew_model::domain::{CommandId, LogIndex, SealedSecret, Timestamp};
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
 
-// Key space 8: remembered outcomes, so that a repeated command is done only once. Key: the index of
-// the first entry. Written together with the changes of the command, removed when its id is too old
-// for a repetition.
+// Key space 8: command outcomes, keyed by log index. Written atomically with the command's changes,
+// and removed once the command is too old to be retried.
 
-/// The result of a command when it was first done.
+/// The outcome of a command's first application, which is returned to retries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Remembered {
-    /// The index of the first entry.
+    /// The log index at which the command was first applied.
     pub(crate) index: LogIndex,
-    /// The command's id.
     pub(crate) id: CommandId,
-    /// The last moment at which the command may be repeated.
+    /// The deadline for retries (inclusive).
     pub(crate) until: Timestamp,
-    /// The result to return to a repetition.
     pub(crate) answer: StoredOutcome,
 }
 
 tagged! {
-    /// An outcome in few bytes. For a session it holds only the start index, because the record is
-    /// in another table.
+    /// A compact form of an outcome, which refers to a session by its start index.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub(crate) enum StoredOutcome {
-        /// Done.
         1 => Done(()),
-        /// The session with this start index. A repetition gets its current record.
+        /// A retry returns the session's current record.
         2 => Session(LogIndex),
-        /// A number, as in [`curfew_model::command::Outcome::Count`].
         3 => Count(u64),
     }
 }
@@ -45,34 +39,28 @@ impl Record for Remembered {
     }
 }
 
-// Key space 13: writes with an `Idempotency-Key`, so that a repeated write gets the response of the
-// first. Key: the index of the first entry. Written together with the changes of the write, removed
-// after its retention.
+// Key space 13: writes with an `Idempotency-Key`, keyed by log index. Written atomically with the
+// write's changes, and removed after the retention period.
 
-/// The result of an idempotent write when it was first applied.
+/// The original result of an idempotent write, which is returned to retries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct IdempotentWrite {
-    /// The index of the first entry.
+    /// The log index at which the write was first applied.
     pub(crate) index: LogIndex,
-    /// When the write was done.
     pub(crate) at: Timestamp,
-    /// The id of the command that did the write. It distinguishes a node that repeats its proposal
-    /// from a caller that repeats its request.
+    /// Distinguishes a node retrying its proposal (same ID) from a client retrying its request.
     pub(crate) command: CommandId,
     /// Identifies the write; see [`curfew_model::domain::Idempotency`].
     pub(crate) scope: [u8; 32],
-    /// The hash of the request body.
     pub(crate) body: [u8; 32],
-    /// The result to return to a repetition.
     pub(crate) answer: StoredOutcome,
-    /// The secret that the first response showed.
+    /// The secret returned in the original response.
     pub(crate) sealed: Option<SealedSecret>,
 }
 
 impl IdempotentWrite {
-    /// Whether the write was done more than `ms` before `now`. A write with a time in the future
-    /// counts as old too: cluster time was set back since then (`recover clock`), and the row would
-    /// otherwise stay for years.
+    /// Whether the write is more than `ms` old. A future-dated write also counts as old, because it
+    /// predates a clock recovery and would otherwise be retained for years.
     pub(crate) fn is_older_than(&self, ms: u64, now: Timestamp) -> bool {
         self.at > now || now.ms_since(self.at) > ms
     }

@@ -9,9 +9,8 @@ use curfew_model::domain::{
 use curfew_model::tagged;
 use serde::{Deserialize, Serialize};
 
-// Key space 5: sessions, both active ones and tombstones. Key: the index of the start entry.
-// Written by a start, rewritten by every change and by the end of the session, removed when the
-// tombstone has been kept long enough.
+// Key space 5: active sessions and tombstones, keyed by start index. Updated when the session
+// changes or ends, and removed after the tombstone retention period.
 
 impl Record for Session {
     const TAG: u8 = 5;
@@ -22,9 +21,8 @@ impl Record for Session {
     }
 }
 
-// Key space 6: retained revocations, from which the feed serves late subscribers. Key: the index of
-// the entry. Written once. Removed in order, each one when no node or verifier can accept a JWT
-// that it concerns.
+// Key space 6: revocations retained for lagging feed subscribers, keyed by log index. Rows are
+// immutable, and are removed in order once no node or verifier can accept an affected JWT.
 
 impl Record for RevocationEntry {
     const TAG: u8 = 6;
@@ -35,24 +33,23 @@ impl Record for RevocationEntry {
     }
 }
 
-// Key space 11: up to which index rows were deleted. It has one row, without a key. The numbers
-// cannot be computed from the remaining rows.
+// Key space 11: watermarks (a single row).
 
-/// What the state still knows of deleted rows.
+/// High-water marks that cannot be recomputed from the remaining rows.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Floor {
-    /// The highest index of a revocation that was deleted.
+    /// The highest index of any pruned revocation.
     pub(crate) revocations: LogIndex,
-    /// Above the start index of every session whose token was in a remembered write that was deleted.
+    /// Sessions below this start index may have had their token in a pruned idempotency record.
     #[serde(with = "Since::<21>")]
     pub(crate) shown_tokens_below: LogIndex,
-    /// The index of the last entry that gave a session another user.
+    /// The index of the last entry that changed a session's user.
     #[serde(with = "Since::<21>")]
     pub(crate) other_user_at: LogIndex,
-    /// The highest id that a plain value has had.
+    /// The highest ID ever assigned to a non-session value.
     #[serde(with = "Since::<22>")]
     pub(crate) last_plain_id: u64,
-    /// How often all plain values with a lifetime were ended.
+    /// Incremented to expire all non-session values that have a TTL.
     #[serde(with = "Since::<22>")]
     pub(crate) plain_era: u64,
 }
@@ -64,32 +61,27 @@ impl Record for Floor {
     fn key(&self) {}
 }
 
-// Key space 7: cutoffs. A cutoff holds the ending of a wide revocation until it is written into the
-// records of the sessions. Key: the index of the entry. Written by a wide revocation, removed when
-// every covered session has its ending in its record.
+// Key space 7: cutoffs, keyed by log index. Written by a bulk revocation, and removed once every
+// covered session is marked as ended.
 
-/// The ending of a wide revocation, for all sessions that it covers.
+/// A bulk revocation that has not yet been written to every affected session record.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Cutoff {
-    /// The index of the entry.
     pub(crate) index: LogIndex,
-    /// The cluster time of the entry.
     pub(crate) at: Timestamp,
-    /// Which sessions it covers.
     pub(crate) reach: Reach,
-    /// The name of the API key that revoked, or `operator`.
+    /// The name of the caller's API key, or `operator`.
     pub(crate) by: String,
-    /// The reason that the caller gave.
     pub(crate) reason: Option<String>,
 }
 
 tagged! {
-    /// Which sessions a cutoff covers.
+    /// The sessions that a cutoff covers.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum Reach {
-        /// The sessions of one user that started before the entry of the cutoff.
+        /// One user's sessions that started before the cutoff.
         1 => User(UserReach),
-        /// The sessions of all users with a lower `rev` than this.
+        /// All sessions with a `rev` below this index.
         2 => All(LogIndex),
     }
 }
@@ -97,15 +89,14 @@ tagged! {
 /// The sessions of one user, with at most one exception.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct UserReach {
-    /// The id of the user.
     pub(crate) user_id: String,
-    /// The `rev` of the excepted session, which was active at that time.
+    /// The `rev` of the exempt session, which was active at the time of the cutoff.
     pub(crate) except: Option<LogIndex>,
 }
 
 impl Cutoff {
-    /// Whether the cutoff covers the session with this start index. For a cutoff of one user, the
-    /// caller must know that the session is that user's.
+    /// Whether the cutoff covers the session at `rev`. For a user cutoff, the caller must ensure
+    /// that the session belongs to that user.
     pub(crate) fn covers_rev(&self, rev: LogIndex) -> bool {
         match &self.reach {
             Reach::User(user) => rev < self.index && user.except != Some(rev),
@@ -113,7 +104,7 @@ impl Cutoff {
         }
     }
 
-    /// The user whose sessions the cutoff covers; `None` if it covers those of all users.
+    /// Returns the affected user, or `None` for a global cutoff.
     pub(crate) fn user(&self) -> Option<&UserReach> {
         match &self.reach {
             Reach::User(user) => Some(user),
@@ -121,7 +112,6 @@ impl Cutoff {
         }
     }
 
-    /// The ending of the covered sessions.
     pub(crate) fn ending(&self) -> Ending {
         let cause = Cause::Revoked(Revoked {
             by: self.by.clone(),
@@ -153,19 +143,18 @@ impl Record for Cutoff {
 pub struct SessionData {
     /// The start index of the session.
     pub rev: LogIndex,
-    /// Counts the changes, starting at 1.
+    /// Starts at 1 and is incremented on every change.
     pub version: u64,
-    /// The lifetime that the application last asked for, milliseconds. `None`: it named none.
+    /// The TTL that the application last requested, if any.
     pub ttl_ms: Option<u64>,
-    /// The key under which the application keeps the session, encrypted.
+    /// The application's key for this session, encrypted.
     pub name: Option<SealedSecret>,
-    /// Whether the data comes from an import, and no application has changed it.
+    /// Whether the data was imported and has not been modified since.
     pub is_imported: bool,
-    /// The last writes, so that a write that is proposed twice is done once.
+    /// The IDs of recent writes, used to deduplicate retried proposals.
     pub(crate) writes: Vec<u64>,
-    /// The data.
     pub data: Blob,
-    /// Where the data comes from, while it is imported.
+    /// The import source. Only set while `is_imported` is true.
     #[serde(with = "Since::<21>")]
     pub origin: Option<ImportOrigin>,
 }

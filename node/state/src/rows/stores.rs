@@ -5,40 +5,38 @@ use curfew_model::codec::Since;
 use curfew_model::domain::{DropReason, LogIndex, PlainKeys, SessionFields, Timestamp};
 use serde::{Deserialize, Serialize};
 
-// Key space 26: the stores of applications. Key: the index of the entry that first wrote the row.
-// Rewritten by each change, removed with an added application.
+// Key space 26: application stores, keyed by the log index of their creation. Updated on every
+// change, and removed when a registered application is removed.
 
-/// How the cluster treats the stored sessions of an application.
+/// An application's settings and status for stored sessions.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct ApplicationStore {
     pub(crate) index: LogIndex,
-    /// The `client_id` of its sessions.
+    /// The `client_id` of the application's sessions.
     pub application: String,
-    /// Where its values have the user and the device.
+    /// The paths of the user and device within a session value.
     pub fields: SessionFields,
-    /// The index of the entry that set the fields; 0 if none has.
+    /// The log index at which `fields` was last set, or 0.
     pub fields_version: LogIndex,
     pub(crate) import: Option<Import>,
-    /// The application's non-session keys.
     #[serde(with = "Since::<22>")]
     pub plain: PlainKeys,
     #[serde(with = "Since::<22>")]
     pub(crate) plain_quota_bytes: Option<u64>,
     #[serde(with = "Since::<22>")]
     pub(crate) moving: Option<KeyMove>,
-    /// Whether each login gets a new key. `None`: the API key says that.
+    /// Whether each login gets a new key. If `None`, the API key's setting applies.
     #[serde(with = "Since::<22>")]
     pub new_key_at_login: Option<bool>,
-    /// How long reads don't reopen the key of an ended session. 0 means no quarantine.
+    /// How long after a session ends before a read can reopen its key. 0 disables the quarantine.
     #[serde(with = "Since::<23>")]
     pub quarantine_ms: u64,
-    /// What the cluster has observed about the application.
     #[serde(with = "Since::<23>")]
     pub behavior: Behavior,
 }
 
 impl ApplicationStore {
-    /// Whether stored keys may still have the kind that earlier patterns gave them.
+    /// Whether some keys may still be classified according to the previous patterns.
     #[must_use]
     pub fn is_moving(&self) -> bool {
         self.moving.is_some()
@@ -48,7 +46,6 @@ impl ApplicationStore {
 /// How an application has treated its stored sessions since its user fields last changed.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Behavior {
-    /// Whether it has ever stored a session.
     pub has_stored: bool,
     /// When a session with a user last ended, rounded down to the hour.
     pub login_ended_at: Option<Timestamp>,
@@ -60,38 +57,36 @@ pub struct Behavior {
     pub logout_keeps_key: Option<bool>,
     /// The saves that were dropped under the current late-save settings.
     pub dropped: Option<DroppedSaves>,
-    /// How long after its revocation a login last returned, under the current late-save settings.
+    /// The most recent delay between a revocation and the same user logging in again with the same
+    /// key, under the current late-save settings.
     pub returned_after_ms: Option<u64>,
 }
 
 /// A count of dropped saves, with details about the most recent one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DroppedSaves {
-    /// How many saves were dropped.
     pub count: u64,
-    /// When the save arrived.
     pub last_at: Timestamp,
-    /// How long before that its session had ended.
+    /// The time between the end of the session and the most recent dropped save.
     pub delay_ms: u64,
-    /// Why it was dropped.
     pub reason: DropReason,
 }
 
-/// How the stored keys follow a change of the patterns.
+/// An in-progress reclassification of keys after the non-session patterns changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct KeyMove {
-    /// Whether the sessions with a user end, and leave no plain value.
+    /// Whether to revoke logins instead of converting them to non-session values.
     pub(crate) ends_logins: bool,
 }
 
-/// The import of an application's sessions, over all its runs.
+/// The state of a session import, which may span several runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Import {
-    /// The index of the entry that opened it. Later exclusions count for it.
+    /// The log index at which the import was opened. Only later exclusions apply.
     pub(crate) opened: LogIndex,
-    /// When it last ran, accurate to an hour.
+    /// Updated at most once per hour.
     pub(crate) ran_at: Timestamp,
-    /// Whether the cluster still records exclusions for it.
+    /// Whether exclusions are still being recorded for this import.
     pub(crate) is_open: bool,
 }
 
@@ -104,17 +99,17 @@ impl Record for ApplicationStore {
     }
 }
 
-// Key space 27: exclusions. Key: the hash of what was logged out. Written while an import is open or
-// the leader reads the sessions again, removed afterwards.
+// Key space 27: exclusions, keyed by the hash of their target. Written during an import or a
+// reindex, and removed afterward.
 
-/// A logout that also counts for sessions that the cluster finds later.
+/// A logout that also applies to sessions discovered later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Exclusion {
-    /// Two equal hashes would only leave out a session too many.
+    /// At worst, a hash collision excludes an extra session.
     pub(crate) hash: u64,
-    /// The index of the last entry with this logout.
+    /// The log index of the target's most recent logout.
     pub(crate) index: LogIndex,
-    /// It covers the sessions with a lower start index.
+    /// Sessions below this start index are covered.
     pub(crate) rev_below: LogIndex,
 }
 
@@ -127,13 +122,12 @@ impl Record for Exclusion {
     }
 }
 
-// Key space 28: reindex progress. It has one row, with no key, while the leader is reindexing the
-// stored sessions.
+// Key space 28: reindex progress (a single row). Present only during a reindex.
 
-/// Which stored sessions the leader has yet to read again.
+/// The range of stored sessions that the leader has yet to reindex.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Reindex {
-    /// The index of the entry that began it. Later sessions need no second reading.
+    /// The log index at which the reindex started. Newer sessions don't need reindexing.
     pub index: LogIndex,
     /// The start index at which the reindex resumes.
     pub next: LogIndex,

@@ -1,4 +1,4 @@
-//! API keys whose verifiers accept while stale: recorded once, raised, never deleted.
+//! Tracking of API keys whose verifiers keep accepting tokens while stale.
 
 use super::*;
 use crate::{ACCEPT_SECONDS_MAX, ACCEPTING_KEYS_MAX, LoadError, Loader};

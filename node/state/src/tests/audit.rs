@@ -1,4 +1,4 @@
-//! The audit log: its chain of hashes, its limit, and loading it.
+//! The audit log's hash chain, limits, and loading.
 
 use super::*;
 use crate::{AUDIT_BATCH_MAX, AUDIT_ENTRIES_MAX, LoadError, Loader};
@@ -46,7 +46,7 @@ fn keep(world: &World, max: u64) -> Command {
     })
 }
 
-/// Checks each entry and each link, from the last deleted entry to the head.
+/// Verifies the hash chain from the last deleted entry to the head.
 fn assert_provable(state: &State) {
     let chain = state.audit_chain();
     let mut before = (chain.deleted, chain.deleted_hash);
@@ -93,7 +93,7 @@ proptest! {
     }
 }
 
-/// The request ids of all changes by admins in the audit log.
+/// Returns the request IDs of all admin changes in the audit log.
 fn changes_in(state: &State) -> Vec<String> {
     let ids = state
         .audit_after(0)
@@ -219,7 +219,7 @@ fn old_entries_go_and_the_rest_stays_provable() {
         audit_entries_max: None,
         audit_retention_seconds: Some(60),
     }));
-    // The first entry is of the kind that a full log would keep. The second has a time that was set back.
+    // The first entry would survive size-based pruning. The second is dated in the future.
     let (now, path) = (world.now, "/admin/v1/policy".to_owned());
     let change = AuditRecord {
         at: now,

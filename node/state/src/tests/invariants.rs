@@ -63,7 +63,7 @@ fn wrong_counter_is_caught() {
     world.state.assert_consistent();
 }
 
-/// Command number `n` of a log. `pick` chooses the key, the user and an earlier session.
+/// Builds the `n`th command of a log. `seed` selects the key, the user, and an existing session.
 fn command(world: &World, n: u8, kind: u8, pick: u8) -> Command {
     let (key, user_id) = (token(200 + pick % 4), USERS[usize::from(pick % 3)]);
     let stored: Vec<_> = world.state.tables.sessions.range(..).collect();

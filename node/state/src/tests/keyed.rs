@@ -1,4 +1,4 @@
-//! Repeated writes with the same `Idempotency-Key`.
+//! Retried writes with the same `Idempotency-Key`.
 
 use super::*;
 use crate::bounds::KEYED_MAX;
@@ -14,7 +14,7 @@ fn sealed(n: u8) -> SealedSecret {
     }
 }
 
-/// Identifies a write whose response showed the secret `n`.
+/// Builds an idempotency key for a write that returns secret `n`.
 fn name(scope: u8, body: u8, n: u8) -> Idempotency {
     Idempotency {
         scope: [scope; 32],
@@ -60,7 +60,7 @@ fn g5_repeated_start_revives_nothing() {
     let first = world.apply_keyed(name(1, 1, 1), Command::Start(start("ann", 1)));
     assert_eq!(first.outcome, Outcome::Session(world.session(1)));
     world.run(revoke(Selector::SessionId(id(1))));
-    // Another node has drawn another id and another token for the same request.
+    // The retry reaches another node, which generates a different ID and token.
     let again = world.apply_keyed(name(1, 1, 2), Command::Start(start("ann", 2)));
     assert_eq!((again.index, again.events.len()), (first.index, 0));
     let reported = replayed(again.outcome);

@@ -1,4 +1,4 @@
-//! Loading a state from its rows, and refusing invalid rows.
+//! Loading a state from its rows, and rejecting invalid rows.
 
 use super::*;
 use crate::{LoadError, Loader};

@@ -1,4 +1,4 @@
-//! Repeated commands.
+//! Deduplication of retried commands.
 
 use super::*;
 use curfew_model::command::{COMMAND_ID_LIFE_MS, Extend, ResetRoot, RetireNode};

@@ -35,7 +35,7 @@ const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// A formed cluster that consists of one state, the index of its log, and its time.
+/// A state machine with a simulated log index and clock.
 pub(crate) struct World {
     state: State,
     index: LogIndex,
@@ -55,7 +55,7 @@ impl World {
         world
     }
 
-    /// A cluster whose members all run this release.
+    /// Creates a cluster at the newest format level.
     fn newest() -> Self {
         let mut world = Self::new();
         world.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
@@ -117,7 +117,6 @@ impl World {
         self.status(n) == SessionStatus::Active
     }
 
-    /// The ending in the session's record.
     fn ending(&self, n: u8) -> Ending {
         self.session(n)
             .ended
@@ -129,7 +128,7 @@ impl World {
         self.apply(revoke_user(user, except))
     }
 
-    /// Replaces the state by one that is loaded from its rows, as after a restart.
+    /// Rebuilds the state from its rows to simulate a restart.
     fn reload(&mut self) {
         let mut loader = super::Loader::new();
         for (key, value) in self.state.rows() {
@@ -230,7 +229,7 @@ fn patch(session: &Session) -> Patch {
     }
 }
 
-/// The revocations that this entry reported to the feed.
+/// Returns the revocations that an entry published to the feed.
 fn reported(applied: &Applied) -> Vec<Revocation> {
     let entries = applied.events.iter().filter_map(|event| {
         if let Event::Revoked(entry) = event {

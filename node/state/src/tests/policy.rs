@@ -30,7 +30,7 @@ fn key(kid: &str, alg: Alg, state: SigningKeyState) -> SigningKeyRecord {
     }
 }
 
-/// A cluster with a signing key and a next key.
+/// Creates a cluster with a signing key and a next key.
 fn world() -> World {
     let mut world = World::unformed();
     let keys = vec![
@@ -58,7 +58,6 @@ impl World {
         self.state.policy_in_force().version
     }
 
-    /// Changes the current policy.
     fn change_policy(&mut self, change: impl FnOnce(&mut Policy)) -> Applied {
         let mut policy = Policy::clone(self.state.policy());
         change(&mut policy);

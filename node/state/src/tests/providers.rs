@@ -24,7 +24,7 @@ pub(super) fn provider() -> Provider {
     }
 }
 
-/// A login of ada at this second of the provider.
+/// Builds a link for a login by ada at `second` on the provider's clock.
 pub(super) fn link(sid: Option<&str>, second: u64) -> Link {
     provider().link("ada", sid, Timestamp(second * SECOND))
 }
@@ -141,7 +141,7 @@ fn late_save_leaves_a_new_login_alone() {
     world.save_linked(GORILLA, 1, Some(link(Some("b"), 11)));
     assert_eq!(world.save_linked(GORILLA, 1, Some(link(Some("a"), 9))), 0);
     assert_eq!(world.under(1), found("1", "data"));
-    // This login gets its user before its ID token.
+    // This login saves its user first and its ID token later.
     world.save_linked(GORILLA, 2, None);
     world.save_linked(GORILLA, 2, Some(link(Some("a"), 9)));
     assert_eq!(world.under(2), None);

@@ -34,7 +34,7 @@ impl World {
         self.run(Command::KeepReceipt(Box::new(receipt)))
     }
 
-    /// The index of the receipt that session `n` leads to.
+    /// Returns the index of the receipt for session `n`'s revocation.
     fn receipt_of(&self, n: u8) -> Option<LogIndex> {
         let SessionStatus::Ended(ending) = self.status(n) else {
             panic!("session {n} has not ended");

@@ -1,4 +1,4 @@
-//! Setting back a cluster time that is years ahead. Everything from the incorrect period is
+//! Recovery from a cluster time that is years ahead. Everything from the incorrect period is
 //! revoked, and anything created afterward gets the correct time.
 
 use super::*;
@@ -46,7 +46,7 @@ fn recover(to: Timestamp, kids: [&str; 2]) -> Command {
     })
 }
 
-/// A cluster that was formed while its clocks were ten years ahead, and the right time.
+/// Returns a cluster whose clock is ten years ahead, along with the correct time.
 fn poisoned() -> (World, Timestamp) {
     let right = Timestamp(DAY);
     let mut world = World::unformed();
@@ -260,7 +260,7 @@ fn rows_from_the_wrong_time_are_deleted() {
         world.reap(SWEEP_ENTRY_MAX);
         world.trim();
     }
-    // Only the sixth session was active. The recovery ended it, and its ending is kept for a day.
+    // Only session 6 was still active at the recovery, and its tombstone is retained for a day.
     assert_eq!(
         (world.state.tombstones(), world.state.endings_to_finalize()),
         (1, 0)
@@ -429,8 +429,8 @@ fn reloaded(state: &State) -> State {
 }
 
 proptest! {
-    /// Only a recovery can set time back. An ended session stays ended. A node that restarts
-    /// between two entries, or that loads a snapshot, holds the same state.
+    /// Also checks that ended sessions stay ended, and that a node reaches the same state if it
+    /// reloads between entries.
     #[test]
     fn only_a_recovery_sets_time_back(acts in acts()) {
         let (mut world, _) = poisoned();

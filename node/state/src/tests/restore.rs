@@ -1,4 +1,4 @@
-//! The first state of a cluster that is restored from a backup.
+//! The initial state of a cluster restored from a backup.
 
 use super::recover::key;
 use super::*;
@@ -22,8 +22,8 @@ fn keyring(kids: [&str; 2]) -> Keyring {
     }
 }
 
-/// A cluster with two sessions, one of them revoked, and with everything else that a restore treats
-/// specially.
+/// Creates a cluster with an active session, a revoked session, a retired node, an invitation, and
+/// an API key.
 fn backed_up() -> World {
     let mut world = World::unformed();
     let Command::Init(plain) = init(Policy {
@@ -163,8 +163,7 @@ fn restore_ends_every_session_and_key() {
             ("d", next)
         ]
     );
-    // A verifier learns of the ending from the list of revocations. It may not continue from an old
-    // position.
+    // Verifiers must fetch the revocation list again instead of resuming from an old position.
     let listed = world.state.revocations_after(index - 1, index, 9).remove(0);
     let scopes: Vec<_> = listed
         .revocations
@@ -267,7 +266,7 @@ fn kept_sessions_get_new_keys() {
         world.state.keyring().signing().map(|key| key.kid.as_str()),
         Some("c")
     );
-    // A revocation of all sessions would also cover the new JWTs of the sessions that stay.
+    // A global revocation would also invalidate new JWTs for the preserved sessions.
     let listed = world.state.revocations_after(index - 1, index, 9).remove(0);
     assert!(
         listed

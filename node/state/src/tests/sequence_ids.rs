@@ -1,4 +1,4 @@
-//! One outcome for all attempts of a write.
+//! Sequence IDs ensure that all attempts of a write have a single outcome.
 
 use super::stored::transactions::end;
 use super::*;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 const CLOSED: Outcome = Outcome::Refused(Refusal::SequenceIdClosed(()));
 
 impl World {
-    /// Applies an attempt of a write, while the callers of all earlier writes still wait.
+    /// Applies one attempt of a write while all earlier writes are still pending.
     fn attempt(&mut self, number: u64, command: Command) -> Applied {
         self.attempt_with(
             WriteSequenceId {

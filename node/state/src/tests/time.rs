@@ -1,4 +1,4 @@
-//! Cluster time never moves backward, and what has expired stays expired.
+//! Cluster time never moves backward, and expired sessions stay expired.
 
 use super::*;
 use curfew_model::domain::{Cause, Expired, SessionDeadline};

@@ -63,7 +63,7 @@ impl World {
         }
     }
 
-    /// The scopes of all revocations that wait for a webhook.
+    /// Returns the scopes of all revocations queued for a webhook.
     fn waiting(&self, name: &str) -> Vec<RevocationScope> {
         let next = |after| self.state.next_message(&self.webhook(name), after);
         let messages = std::iter::successors(next(0), |it| next(it.index));

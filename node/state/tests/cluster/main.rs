@@ -15,7 +15,7 @@ const SESSIONS: u64 = 200_000;
 const STARTED_AT: Timestamp = Timestamp(86_400_000);
 const REVOKED_AT: Timestamp = Timestamp(86_400_001);
 
-/// Visiting all these sessions in one entry would stall every node.
+/// Updating every session in a single log entry would stall all nodes.
 #[test]
 fn many_sessions_end_with_one_small_entry() {
     let mut state = initialized_state();
@@ -75,7 +75,7 @@ fn apply(state: &mut State, now: Timestamp, command: Command) -> Applied {
     state.apply(index, now, request)
 }
 
-/// Spreads the numbers like random IDs, because the indexes use the first bytes as a hash.
+/// Scrambles `number` into an ID, because the indexes use the first bytes as a hash.
 fn session_id(number: u64) -> SessionId {
     let spread = u128::from(number).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
     SessionId(spread.to_be_bytes())

@@ -16,7 +16,6 @@ use curfew_model::domain::StoreUuid;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The open files of the log.
 pub(crate) struct LogFiles {
     pub(crate) db: Database,
     pub(super) segments: Segments,
@@ -41,7 +40,7 @@ impl LogFiles {
         })
     }
 
-    /// The stored entries of `wanted`, in order. The CRC of each is checked.
+    /// Reads and verifies the stored entries in `range`.
     pub(super) fn entries(
         &self,
         wanted: Range<u64>,

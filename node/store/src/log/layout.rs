@@ -1,14 +1,15 @@
-//! The layout of the log in its database. Only a store of format 3 writes entries and the committed
-//! position there (files.rs). The segments use the same runs.
+//! The layout of the log database. Only format 3 stores entries and the committed position in it
+//! (see files.rs), but segments use the same run encoding.
 //!
-//! - `e` + index: a run of consecutive entries, the first of which has this index. Each entry is
-//!   stored as `[length u32][entry (entry.rs)]`. A run has at most `PART_BYTES` bytes, unless it is
-//!   one long entry.
-//! - `e` + index + part u32: the rest of a run that is one long entry (fields.rs).
-//! - `mvote`, `mcommitted`, `mpurged`: sealed records of a vote and of two positions.
+//! - `e` + index: a run of consecutive entries starting at that index, each stored as
+//!   `[length u32][entry (entry.rs)]`. A run exceeds `CHUNK_BYTES` only if it is a single large
+//!   entry.
+//! - `e` + index + chunk u32: the continuation of a large entry (codec.rs).
+//! - `mvote`, `mcommitted`, `mpurged`: the vote and the committed and purged positions, with
+//!   checksums.
 //!
-//! sled has a fixed cost per key, so the entries of one sync share as few keys as possible. Entries
-//! up to the purged position may remain in the database until their runs are removed in chunks.
+//! sled has a fixed cost per key, so entries that are synced together share as few keys as
+//! possible. Purged entries may remain in the database until their runs are removed.
 
 use super::super::database::{Batch, Database};
 use super::super::entry::{LogEntry, LogPos, Vote};
@@ -20,27 +21,24 @@ use std::path::Path;
 const VOTE: &[u8] = b"mvote";
 const COMMITTED: &[u8] = b"mcommitted";
 const PURGED: &[u8] = b"mpurged";
-/// The first key after all entries.
+/// The exclusive upper bound of all entry keys.
 const END: &[u8] = b"f";
 const HEAD_LEN: usize = 9;
-/// The length of the length field in front of each entry, in bytes.
 const LENGTH_BYTES: usize = 4;
 
-/// A run that is being built.
+/// Packs consecutive entries into runs.
 #[derive(Default)]
 pub(super) struct RunBuilder {
     first: u64,
-    /// The index that the next entry of this run must have.
     next: u64,
     bytes: Vec<u8>,
 }
 
 impl RunBuilder {
-    /// Adds an entry. If it does not fit into the current run, that run goes into the batch first.
+    /// Adds an entry, first flushing the current run to `batch` if the entry doesn't fit.
     pub(super) fn push(&mut self, entry: &LogEntry, batch: &mut Batch) {
         let len = entry.encoded_len();
-        // An empty run has no first index yet: its earlier entries are in the batch, under their
-        // own key.
+        // After a flush, the next entry must start a new run under its own key.
         if self.bytes.is_empty()
             || self.next != entry.at.index
             || self.bytes.len() + LENGTH_BYTES + len > PART_BYTES
@@ -52,7 +50,6 @@ impl RunBuilder {
         self.next = entry.at.index.saturating_add(1);
     }
 
-    /// Moves the run into the batch.
     pub(super) fn put(&mut self, batch: &mut Batch) {
         if self.bytes.is_empty() {
             return;
@@ -67,21 +64,19 @@ impl RunBuilder {
     }
 }
 
-/// Adds an entry to a run.
 pub(super) fn put_record(run: &mut Vec<u8>, entry: &LogEntry) {
     let len = u32::try_from(entry.encoded_len()).expect("an entry has at most 16 MiB");
     run.extend_from_slice(&len.to_be_bytes());
     entry.encode_to(run);
 }
 
-/// How many entries a run has. `None` if it ends within a record.
+/// Returns the number of entries in a run, or `None` if the last one is incomplete.
 pub(super) fn count_whole(run: &[u8]) -> Option<u64> {
     let (count, end) = records(run).fold((0, 0), |(count, _), (_, end)| (count + 1, end));
     (end == run.len()).then_some(count)
 }
 
-/// The complete records of a run in order, each with the offset at which it ends. The first piece
-/// of a long entry holds none.
+/// Iterates over a run's complete records and their end offsets.
 fn records(run: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
     let mut fields = FieldReader(run);
     std::iter::from_fn(move || {
@@ -91,14 +86,13 @@ fn records(run: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
     })
 }
 
-/// How many entries a run has. `head` is its first piece.
+/// Returns the number of entries in a run, given its first chunk.
 fn entries_in(head: &[u8]) -> u64 {
-    // A long entry is alone in its run. Its first piece holds no complete record, but counts as
-    // one.
+    // If the first chunk has no complete record, the run is a single large entry.
     records(head).count().max(1) as u64
 }
 
-/// The first index of the last run that begins at `index` or before.
+/// Returns the start of the last run that begins at or before `index`.
 fn run_at(db: &Database, index: u64) -> Result<Option<u64>, StoreError> {
     let end = index
         .checked_add(1)
@@ -136,7 +130,7 @@ pub(super) fn purged(db: &Database) -> Result<Option<LogPos>, StoreError> {
     db.record(PURGED, LogPos::from_bytes)
 }
 
-/// The entries of `wanted`, in order. The CRC of each is checked.
+/// Reads and verifies the entries in `range`.
 pub(super) fn entries(
     db: &Database,
     wanted: Range<u64>,
@@ -149,7 +143,6 @@ pub(super) fn entries(
     )
 }
 
-/// The entries of a read as single results, or its error as the only result.
 pub(super) fn one_by_one(
     read: Result<Vec<LogEntry>, StoreError>,
 ) -> Vec<Result<LogEntry, StoreError>> {
@@ -159,8 +152,8 @@ pub(super) fn one_by_one(
     )
 }
 
-/// The runs from the index `begin` on, each with its first index. The pieces of a long run are put
-/// together.
+/// Iterates over the runs from `start` onward, yielding each run's first index and reassembled
+/// bytes.
 fn runs<'a>(
     db: &'a Database,
     begin: u64,
@@ -186,7 +179,7 @@ fn runs<'a>(
     })
 }
 
-/// Decodes the entries of `wanted` in a run that begins with the index `first`. An error names `path`.
+/// Decodes the entries of `run` that fall within `range`. `path` is used in errors.
 pub(super) fn entries_of(
     path: &Path,
     first: u64,
@@ -211,17 +204,15 @@ fn damaged(path: &Path, index: u64) -> StoreError {
     StoreError::damaged(path, format!("entry {index} has a wrong checksum"))
 }
 
-/// One step of a purge.
 pub(super) struct Removal {
     pub(super) batch: Batch,
-    /// How many entries this step removes.
     pub(super) entries: usize,
-    /// The first index of the next step; `None` if nothing is left to remove.
+    /// The index at which the next step starts, or `None` if the purge is complete.
     pub(super) next: Option<u64>,
 }
 
-/// Prepares the removal of the first runs that end at `upto` or before: at least one, and no further
-/// ones after `max` keys. A long entry has many keys.
+/// Builds a batch that removes the oldest runs up to `upto`. It stops at the first run boundary
+/// after `keys_max` keys.
 pub(super) fn remove_first(
     db: &Database,
     from: u64,
@@ -245,7 +236,7 @@ pub(super) fn remove_first(
                 removal.next = Some(first);
                 break;
             }
-            // The last run may go beyond the purged position: it stays until all of it is purged.
+            // Keep the last run until all of its entries are purged.
             if first.saturating_add(entries - 1) > upto {
                 break;
             }
@@ -256,8 +247,8 @@ pub(super) fn remove_first(
     Ok(removal)
 }
 
-/// Prepares the removal of the last entries, down to the index `from`. A batch removes whole
-/// entries only, and about `max` keys. It is empty when nothing is left to remove.
+/// Builds a batch of about `keys_max` keys that removes whole entries from the end of the log, down
+/// to `from`. An empty batch means that the truncation is complete.
 pub(super) fn remove_last(db: &Database, from: u64, max: usize) -> Result<Batch, StoreError> {
     let mut batch = Batch::default();
     for pair in db.range(&entry_key(from), END).rev() {
@@ -271,8 +262,7 @@ pub(super) fn remove_last(db: &Database, from: u64, max: usize) -> Result<Batch,
     Ok(batch)
 }
 
-/// Removes the entries from the index `from` on out of the run that begins before `from`, if it
-/// goes that far.
+/// Truncates the run that straddles `from`, if there is one.
 fn cut_run(db: &Database, from: u64, batch: &mut Batch) -> Result<(), StoreError> {
     let Some(before) = from.checked_sub(1) else {
         return Ok(());
@@ -300,7 +290,6 @@ fn entry_key(index: u64) -> [u8; HEAD_LEN] {
     key
 }
 
-/// The first index of the run to which a key belongs.
 fn first_of(db: &Database, key: &[u8]) -> Result<u64, StoreError> {
     let first = key
         .get(1..HEAD_LEN)
@@ -369,7 +358,7 @@ mod tests {
             );
         }
         run.put(&mut batch);
-        // The runs are: 0 and 1; 2; 3 in four pieces; 4; 9.
+        // The runs are [0, 1], [2], [3] (four chunks), [4], and [9].
         assert_eq!(batch.len(), 8);
     }
 }

@@ -1,4 +1,4 @@
-//! The part of the log that is in memory: its bounds and its newest entries.
+//! The log's in-memory state: its bounds and most recent entries.
 
 use super::super::entry::{LogEntry, LogPos, Vote};
 use super::super::error::StoreError;
@@ -6,19 +6,17 @@ use super::sizes::LogSizes;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Above this many bytes, entries leave memory as soon as they are durable: 32 MiB.
+/// Above this size, entries are evicted from memory as soon as they are durable.
 const TAIL_BYTES_MAX: usize = 32 << 20;
 
-/// Where the log begins and ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogBounds {
-    /// The last entry that was purged. All entries up to it are gone.
     pub last_purged: Option<LogPos>,
     /// The last entry, or `last_purged` when there is none.
     pub last: Option<LogPos>,
 }
 
-/// The log as its readers see it. It gets every change before the disk does.
+/// The readers' view of the log. Changes are applied here before they reach the disk.
 #[derive(Default)]
 pub(super) struct LogMemory {
     pub(super) bounds: LogBounds,
@@ -26,20 +24,18 @@ pub(super) struct LogMemory {
     pub(super) committed: Option<LogPos>,
     /// Whether `committed` still has to be written.
     pub(super) committed_unwritten: bool,
-    /// Increases whenever entries are removed. A reader of the disk then knows that it must read
-    /// again.
+    /// Incremented whenever entries are removed, so that concurrent disk reads know to retry.
     pub(super) epoch: u64,
-    /// The lowest index that an entry can have.
     first: u64,
     pub(super) sizes: LogSizes,
     tail: Tail,
 }
 
-/// How much to read: entries are taken until they have this many bytes together.
+/// The number of bytes that a read may still return.
 pub(super) struct Allowance(pub(super) usize);
 
 impl Allowance {
-    /// Whether to take this entry too.
+    /// Charges `entry` to the budget. Returns false if the budget was already exhausted.
     pub(super) fn takes(&mut self, entry: &LogEntry) -> bool {
         let takes = self.0 > 0;
         self.0 = self.0.saturating_sub(entry.weight());
@@ -47,7 +43,7 @@ impl Allowance {
     }
 }
 
-/// How to read a range: first `on_disk` from the disk, then `tail`.
+/// A read, split into a range to fetch from disk and the cached entries that follow it.
 pub(super) struct ReadPlan {
     pub(super) on_disk: Range<u64>,
     pub(super) tail: Vec<LogEntry>,
@@ -72,7 +68,7 @@ impl LogMemory {
         }
     }
 
-    /// Adds entries. They must follow the last one.
+    /// Appends entries, which must be contiguous with the log.
     pub(super) fn push(&mut self, entries: &[LogEntry]) -> Result<(), StoreError> {
         let Some(front) = entries.first() else {
             return Ok(());
@@ -101,7 +97,7 @@ impl LogMemory {
         Ok(())
     }
 
-    /// Removes every entry after `after`. Returns whether there was one.
+    /// Removes all entries after `after`, and returns whether any were removed.
     pub(super) fn truncate_after(&mut self, after: Option<LogPos>) -> bool {
         let floor = self.bounds.last_purged;
         let after = if after.map(|pos| pos.index) < floor.map(|pos| pos.index) {
@@ -152,13 +148,13 @@ impl LogMemory {
         }
     }
 
-    /// Drops the oldest durable entries until `keep` entries are left.
+    /// Evicts the oldest durable entries until at most `entries_max` remain.
     pub(super) fn prune(&mut self, synced: LogPos, keep: usize) {
         self.tail.prune(synced.index, keep);
     }
 
-    /// Says which entries of `range` exist, and where to read them. Takes entries from memory until
-    /// they have `bytes_max` bytes.
+    /// Splits `range` into its on-disk and cached parts, taking about `bytes_max` bytes of cached
+    /// entries at most.
     pub(super) fn plan(&self, range: Range<u64>, bytes_max: usize) -> ReadPlan {
         let end = range.end.min(
             self.bounds
@@ -178,7 +174,7 @@ impl LogMemory {
     }
 }
 
-/// The newest entries, without gaps.
+/// A contiguous cache of the most recent entries.
 #[derive(Default)]
 struct Tail {
     entries: VecDeque<LogEntry>,

@@ -1,4 +1,4 @@
-//! The replicated log on this disk.
+//! The on-disk Raft log.
 //!
 //! Entries are readable as soon as `append` has accepted them, and are acknowledged after a sync.
 //! One thread writes the log, and another reads the entries that are not in memory, so an async
@@ -31,12 +31,12 @@ use writer::{LogJob, LogWork, LogWriter, OnWritten};
 
 const LOG_TARGET: &str = "curfew_consensus::store::log";
 
-/// How much may wait for the log's disk at once, in KiB. Further appends wait for room.
+/// Appends wait once this many KiB are queued for writing.
 const QUEUE_KIB_MAX: u32 = 64 << 10;
-/// How many reads may wait for the reader of the disk. Further reads wait for room.
+/// Reads wait once this many are queued for the reader thread.
 const READS_MAX: usize = 64;
 
-/// The log. All clones share it. Dropping the last clone waits for the queued work.
+/// A shared handle to the log. Dropping the last clone waits for queued writes to finish.
 #[derive(Clone)]
 pub struct Log(Arc<LogParts>);
 
@@ -89,14 +89,13 @@ impl Log {
         })))
     }
 
-    /// Appends entries that follow the last one. Readers see them before this call returns. `done`
-    /// is called after the sync that makes the entries durable, or when that sync fails. It is
-    /// called on the writer's thread, in the order of the appends. This call waits only while too
-    /// many bytes wait for the disk.
+    /// Appends entries, which become readable before this call returns. Once they are synced or the
+    /// sync fails, `callback` runs on the writer thread, in append order. This call waits only if
+    /// the write queue is full.
     ///
     /// # Errors
-    /// Fails if the store has failed, an entry is too large, or the entries do not follow the last
-    /// one. Then nothing is appended, and `done` is dropped without a call.
+    /// Fails if the store has failed, an entry is too large, or the entries are not contiguous with
+    /// the log. In that case, nothing is appended and `callback` is never called.
     pub async fn append(
         &self,
         entries: Vec<LogEntry>,
@@ -116,46 +115,43 @@ impl Log {
         .await
     }
 
-    /// Saves a vote. When this returns, the vote is durable, both in the database and in the
-    /// marker.
+    /// Durably saves a vote to both the database and the marker.
     ///
     /// # Errors
-    /// When the store fails. Then the node must not send this vote.
+    /// Fails if the store fails, in which case the node must not send this vote.
     pub async fn save_vote(&self, vote: Vote) -> Result<(), StoreError> {
         self.ask_and_wait(|_| Ok(Some(LogWork::Vote(vote)))).await
     }
 
-    /// The last vote that is durable.
+    /// Returns the last durable vote.
     #[must_use]
     pub fn vote(&self) -> Option<Vote> {
         self.0.shared.memory().vote
     }
 
-    /// Remembers the committed position. It is written with the next batch and causes no sync. The
-    /// marker follows within a second.
+    /// Records the committed position without forcing a sync. It is written with the next batch,
+    /// and to the marker within a second.
     pub fn save_committed(&self, committed: Option<LogPos>) {
         let mut memory = self.0.shared.memory();
         memory.committed_unwritten |= memory.committed != committed;
         memory.committed = committed;
     }
 
-    /// The last committed position that was saved.
     #[must_use]
     pub fn committed(&self) -> Option<LogPos> {
         self.0.shared.memory().committed
     }
 
-    /// The last position that this disk has promised to keep, because it was committed.
+    /// Returns the committed position in the marker, which is guaranteed to survive a crash.
     #[must_use]
     pub fn promised(&self) -> Option<LogPos> {
         self.0.shared.marker.promise().committed
     }
 
-    /// Removes every entry after `after`, or all entries for `None`. The removal is durable when
-    /// this returns. A log that ends at or before `after` stays as it is.
+    /// Durably removes all entries after `after`, or all entries if it is `None`.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn truncate_after(&self, after: Option<LogPos>) -> Result<(), StoreError> {
         self.ask_and_wait(|memory| {
             let cut = memory.truncate_after(after);
@@ -164,12 +160,12 @@ impl Log {
         .await
     }
 
-    /// Purges every entry up to `upto`. Readers lose the entries at once. The disk loses them
-    /// later, in chunks, and only when the tables are durable up to `upto`. If the log ends before
-    /// `upto`, a snapshot has replaced it, and the purge does not wait for the tables.
+    /// Purges all entries up to `upto`. They become unreadable immediately, and are deleted in
+    /// chunks once the tables are durable up to `upto`. If the log ends before `upto`, a snapshot
+    /// has replaced it, so the purge doesn't wait for the tables.
     ///
     /// # Errors
-    /// When the store has failed.
+    /// Fails if the store has failed.
     pub async fn purge(&self, upto: LogPos) -> Result<(), StoreError> {
         self.ask(0, Box::new(|_| ()), |memory| {
             Ok(memory.purge(upto).then_some(LogWork::Purge(upto)))
@@ -177,36 +173,35 @@ impl Log {
         .await
     }
 
-    /// Gives a store of format 3 the newest format: the log continues in segments, and the tables may
-    /// use blocks. After this, releases that read only format 3 refuse the store.
+    /// Upgrades a format 3 store, which enables log segments and table blocks. Releases that
+    /// support only format 3 can no longer open it.
     ///
     /// # Errors
-    /// When the store fails.
+    /// Fails if the store fails.
     pub async fn upgrade_format(&self) -> Result<(), StoreError> {
         self.ask_and_wait(|_| Ok(Some(LogWork::UpgradeFormat)))
             .await
     }
 
-    /// Where the log begins and ends, including entries that are not yet durable.
+    /// Returns the log's bounds, including unsynced entries.
     #[must_use]
     pub fn state(&self) -> LogBounds {
         self.0.shared.memory().bounds
     }
 
-    /// The existing entries in `range`, without a gap. Entries of the range are absent only where
-    /// the log begins or ends.
+    /// Reads the entries in `range`, clamped to the log's bounds.
     ///
     /// # Errors
-    /// When the store has failed, or when an entry is damaged, which ends the store.
+    /// Fails if the store has failed or an entry is corrupt, which is fatal.
     pub async fn read(&self, range: Range<u64>) -> Result<Vec<LogEntry>, StoreError> {
         self.read_some(range, usize::MAX).await
     }
 
-    /// As [`Self::read`], but stops when the entries have `bytes_max` bytes. Returns at least one
-    /// entry if the log has one in `range`.
+    /// Like [`Self::read`], but stops once the entries total `bytes_max` bytes. Returns at least
+    /// one entry if `range` contains any.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// See [`Self::read`].
     pub async fn read_some(
         &self,
         range: Range<u64>,
@@ -228,7 +223,7 @@ impl Log {
         answered.await.map_err(|_| self.over())?
     }
 
-    /// As [`Self::read_some`], on the thread of the caller.
+    /// Like [`Self::read_limited`], but blocks the calling thread.
     pub fn read_blocking(
         &self,
         range: &Range<u64>,
@@ -237,11 +232,10 @@ impl Log {
         self.0.shared.read(range, bytes_max)
     }
 
-    /// As [`Self::read_some`], but without waiting. Returns `None` if an entry of `range` must be
-    /// read from the disk.
+    /// Like [`Self::read_limited`], but returns `None` instead of reading from disk.
     ///
     /// # Errors
-    /// When the store has failed.
+    /// Fails if the store has failed.
     pub(crate) fn read_memory(
         &self,
         range: Range<u64>,
@@ -252,19 +246,19 @@ impl Log {
         Ok(plan.on_disk.is_empty().then_some(plan.tail))
     }
 
-    /// How many bytes the entries after an index have, to about a megabyte.
+    /// Returns the total size of the entries after `index`, accurate to about 1 MiB.
     #[must_use]
     pub fn bytes_after(&self, index: u64) -> u64 {
         self.0.shared.memory().sizes.bytes_after(index)
     }
 
-    /// The index from which on the entries have at most `bytes`, to about a megabyte.
+    /// Returns the index at which the last `bytes` bytes of the log start, accurate to about 1 MiB.
     #[must_use]
     pub fn last_within(&self, bytes: u64) -> u64 {
         self.0.shared.memory().sizes.last_within(bytes)
     }
 
-    /// Watches the end of the durable log.
+    /// Subscribes to the position of the last synced entry.
     #[must_use]
     pub fn synced(&self) -> watch::Receiver<Option<LogPos>> {
         self.0.shared.synced()
@@ -283,8 +277,8 @@ impl Log {
         ending.await.unwrap_or_else(|_| Err(self.over()))
     }
 
-    /// Changes memory and queues the same change for the disk. Both get all changes in the same
-    /// order. If `change` returns no work, `answer` gets a success at once.
+    /// Applies `change` in memory and queues the resulting disk operation under one lock, so that
+    /// both happen in the same order. If there is nothing to write, `callback` runs immediately.
     async fn ask(
         &self,
         bytes: usize,
@@ -330,7 +324,7 @@ impl Log {
 impl Drop for LogParts {
     fn drop(&mut self) {
         self.reads = None;
-        // If the writer has already ended, there is nothing to close.
+        // Sending fails if the writer has already exited.
         let _ = self.jobs.send(LogJob::Close);
         self.threads.iter_mut().for_each(Thread::join);
         self.maintenance = None;

@@ -10,20 +10,20 @@ use super::memory::{LogBounds, LogMemory};
 use super::segments::FoundSegments;
 use super::sizes::LogSizes;
 
-/// The log as it was found on the disk.
+/// The log's state as read from disk at startup.
 pub(crate) struct RecoveredLog {
     pub(crate) bounds: LogBounds,
     first: u64,
     vote: Option<Vote>,
     committed: Option<LogPos>,
     sizes: LogSizes,
-    /// `None` in a store of format 3.
+    /// `None` in a format 3 store.
     segments: Option<FoundSegments>,
 }
 
 impl RecoveredLog {
-    /// Reads the whole log. Checks every CRC, that no entry is missing, not even the first, and
-    /// that the log holds the very entry that the marker names.
+    /// Reads the whole log, verifying that every CRC is valid, no entry is missing, and the
+    /// committed entry matches the marker.
     pub(crate) fn read(files: &LogFiles, marker: &Marker) -> Result<Self, OpenError> {
         let db = &files.db;
         let segments = files
@@ -67,8 +67,8 @@ impl RecoveredLog {
         })
     }
 
-    /// Refuses a log that has lost what the disk promised. `applied` is the end of the tables; the
-    /// log may lack entries up to there.
+    /// Fails if a committed entry or the marker's vote was lost. The log may lack entries up to
+    /// `applied`, because the tables contain them.
     pub(crate) fn keeps(
         &self,
         db: &Database,
@@ -101,8 +101,8 @@ impl RecoveredLog {
         }
     }
 
-    /// The position of the entry at `index`, if the log still knows it: the last purged entry or a
-    /// later one.
+    /// Returns the position of the entry at `index`, if it is in the log or is the last purged
+    /// entry.
     pub(crate) fn at(&self, files: &LogFiles, index: u64) -> Result<Option<LogPos>, StoreError> {
         let mut found = self
             .bounds
@@ -116,8 +116,8 @@ impl RecoveredLog {
         Ok(found)
     }
 
-    /// Begins the log again after `upto`. The tables have loaded a snapshot that replaces all
-    /// entries up to there.
+    /// Restarts the log after `upto`, because an installed snapshot covers all entries up to that
+    /// point.
     pub(crate) fn continue_after(&mut self, db: &Database, upto: LogPos) -> Result<(), OpenError> {
         let mut batch = Batch::default();
         layout::put_purged(&mut batch, upto);
@@ -132,7 +132,6 @@ impl RecoveredLog {
         Ok(())
     }
 
-    /// The log for its readers, and the segments for the writer.
     pub(super) fn into_parts(self) -> (LogMemory, Option<FoundSegments>) {
         let memory = LogMemory::new(
             self.bounds,
@@ -145,7 +144,7 @@ impl RecoveredLog {
     }
 }
 
-/// The index that follows a position; the log begins at 0.
+/// Returns the index after `pos`, or 0 for `None`.
 pub(super) fn after(pos: Option<LogPos>) -> u64 {
     pos.map_or(0, |pos| pos.index.saturating_add(1))
 }

@@ -1,5 +1,5 @@
-//! The changes in one round of the writer, and their destination: entries go to the segments, or to
-//! the database in a format 3 store.
+//! A batch of log changes that are synced together. Entries go to the segments, or to the database
+//! in a format 3 store.
 
 use super::super::database::{Batch, Database};
 use super::super::entry::{LogEntry, LogPos, Vote};
@@ -8,35 +8,30 @@ use super::super::fields;
 use super::layout::{self, RunBuilder};
 use super::segments::SegmentWriter;
 
-/// How many runs of entries a truncation removes from the database in one batch.
+/// The approximate number of keys that a truncation removes per database batch.
 const TRUNCATE_CHUNK: usize = 1_000;
-/// The most bytes of entries that go into the database without a sync, unless one entry is longer.
-/// With more, a power cut can damage the database; tables/runs.rs says why.
+/// The maximum size of unsynced entries in the database, unless a single entry is larger. Beyond
+/// this, a power failure can corrupt the database (see tables/sorted_runs.rs).
 pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// What a round has appended.
 #[derive(Clone, Copy, Default)]
 pub(super) struct AppendedEntries {
     pub(super) entries: usize,
-    /// How many more keys than one the long entries have in the database.
+    /// The number of extra database keys used by large entries.
     pub(super) more_keys: usize,
-    /// The bytes of the payloads.
     pub(super) bytes: usize,
 }
 
-/// The changes that a round has collected so far.
 pub(super) struct RoundChanges<'a> {
     db: &'a Database,
     segments: Option<&'a mut SegmentWriter>,
     batch: Batch,
     run: RunBuilder,
-    /// Whether the database has changes that are not synced.
     is_unsynced: bool,
-    /// Whether the round has synced anything.
     has_synced: bool,
     pub(super) vote: Option<Vote>,
     pub(super) appended: AppendedEntries,
-    /// How many bytes of entries are in the batch or in the run.
+    /// The size of the entries in `batch` and `run`.
     unwritten: usize,
 }
 
@@ -76,7 +71,8 @@ impl<'a> RoundChanges<'a> {
         self.vote = Some(vote);
     }
 
-    /// The purged position is durable before any later entry: it explains the gap before that entry.
+    /// Writes the purged position and syncs it immediately. Otherwise, recovery could find a gap
+    /// before a later entry.
     pub(super) fn put_purged(&mut self, upto: LogPos) -> Result<(), StoreError> {
         layout::put_purged(&mut self.batch, upto);
         self.sync_database()
@@ -89,13 +85,13 @@ impl<'a> RoundChanges<'a> {
         }
     }
 
-    /// Removes every entry from the index `from` on.
+    /// Removes all entries at or after `from`.
     pub(super) fn truncate(&mut self, from: u64) -> Result<(), StoreError> {
         if let Some(segments) = &mut self.segments {
             return segments.truncate(from);
         }
         self.spill()?;
-        // Remove from the end backwards, so that no crash leaves a gap.
+        // Remove the newest entries first, so that a crash can't leave a gap.
         loop {
             self.batch = layout::remove_last(self.db, from, TRUNCATE_CHUNK)?;
             if self.batch.len() == 0 {
@@ -105,7 +101,7 @@ impl<'a> RoundChanges<'a> {
         }
     }
 
-    /// Makes all changes durable. Returns whether the round had any.
+    /// Makes all changes durable, and returns whether there were any.
     pub(super) fn sync(&mut self) -> Result<bool, StoreError> {
         self.sync_database()?;
         if let Some(segments) = &mut self.segments {

@@ -12,7 +12,6 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// What the handle and the threads share.
 pub(crate) struct LogState {
     pub(super) files: LogFiles,
     pub(super) marker: Marker,
@@ -20,19 +19,19 @@ pub(crate) struct LogState {
     pub(super) memory: Arc<Mutex<LogMemory>>,
     pub(super) synced: watch::Sender<Option<LogPos>>,
     pub(super) tail_entries: usize,
-    /// What the writer continues with. It takes the value when it starts.
+    /// The startup scan result, which the writer takes when it starts.
     pub(super) found_segments: Mutex<Option<FoundSegments>>,
 }
 
-/// The parts of the log that the tables watch.
+/// Lets the tables observe the log's progress.
 pub(crate) struct WatchedLog {
-    /// The end of the durable log.
+    /// The last synced entry.
     pub(crate) synced: watch::Receiver<Option<LogPos>>,
     pub(super) memory: Arc<Mutex<LogMemory>>,
 }
 
 impl WatchedLog {
-    /// The end of the log, including entries that are not yet durable.
+    /// Returns the last entry's position, even if it is not synced yet.
     pub(crate) fn end(&self) -> Option<LogPos> {
         lock(&self.memory).bounds.last
     }
@@ -71,12 +70,11 @@ impl LogState {
         self.synced.subscribe()
     }
 
-    /// The size of all entries, to about a megabyte.
+    /// Returns the size of all entries, accurate to about 1 MiB.
     pub(crate) fn bytes(&self) -> u64 {
         self.memory().sizes.bytes_after(0)
     }
 
-    /// The parts of the log that the tables watch.
     pub(crate) fn watched(&self) -> WatchedLog {
         WatchedLog {
             synced: self.synced(),
@@ -84,7 +82,7 @@ impl LogState {
         }
     }
 
-    /// Writes the newest position that is both committed and durable here to the marker.
+    /// Updates the marker with the latest position that is both committed and locally durable.
     pub(crate) fn promise_committed(&self) -> Result<(), StoreError> {
         let committed = self.memory().committed;
         let synced = *self.synced.borrow();
@@ -92,7 +90,8 @@ impl LogState {
             (Some(committed), Some(synced)) if committed.index <= synced.index => {
                 self.marker.promise_committed(committed)
             }
-            // An entry of another term may be one that a snapshot is about to replace.
+            // The terms must match, because a snapshot may be about to replace entries from another
+            // term.
             (Some(committed), Some(synced)) if committed.term == synced.term => {
                 self.marker.promise_committed(synced)
             }
@@ -100,8 +99,8 @@ impl LogState {
         }
     }
 
-    /// Reads entries from memory and, if necessary, from the disk, until they have `bytes_max` bytes.
-    /// Reads again if a purge or a truncation happened meanwhile.
+    /// Reads about `bytes_max` bytes of entries from memory and disk, retrying after a concurrent
+    /// purge or truncation.
     pub(super) fn read(
         &self,
         range: &Range<u64>,

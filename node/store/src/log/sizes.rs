@@ -4,13 +4,13 @@
 use super::super::entry::LogEntry;
 use std::collections::VecDeque;
 
-/// How exact the answers are: there is one mark for about this many bytes.
+/// The approximate distance between samples, which determines the accuracy.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// Counts the bytes of the entries, and remembers the count at some of them.
+/// A sparse map from log indexes to cumulative byte offsets.
 #[derive(Default)]
 pub(super) struct LogSizes {
-    /// An index, and how many bytes were counted before its entry. Both rise.
+    /// `(index, byte offset)` pairs in ascending order.
     marks: VecDeque<(u64, u64)>,
     counted: u64,
 }
@@ -27,21 +27,21 @@ impl LogSizes {
         self.counted += entry.encoded_len() as u64;
     }
 
-    /// Forgets the entries from the index `from` on.
+    /// Removes the samples at or after `from`.
     pub(super) fn truncate(&mut self, from: u64) {
         while let Some((_, before)) = self.marks.pop_back_if(|(index, _)| *index >= from) {
             self.counted = before;
         }
     }
 
-    /// Forgets the entries below an index.
+    /// Removes the samples that cover only entries before `below`.
     pub(super) fn purge(&mut self, below: u64) {
         while self.marks.get(1).is_some_and(|(index, _)| *index <= below) {
             self.marks.pop_front();
         }
     }
 
-    /// How many bytes the entries after an index have, to about a megabyte.
+    /// Returns the approximate size of the entries after `index`.
     pub(super) fn bytes_after(&self, index: u64) -> u64 {
         let later = self.marks.partition_point(|(mark, _)| *mark <= index);
         let (_, before) = self
@@ -52,7 +52,7 @@ impl LogSizes {
         self.counted.saturating_sub(before)
     }
 
-    /// The index from which on the entries have at most `bytes`, to about a megabyte.
+    /// Returns the approximate index at which the last `bytes` bytes of the log start.
     pub(super) fn last_within(&self, bytes: u64) -> u64 {
         let over = self
             .marks

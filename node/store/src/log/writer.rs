@@ -1,5 +1,5 @@
-//! The log writer thread. It batches queued jobs into a round with one sync, and responds only
-//! after that sync. Large entries take several rounds.
+//! The log writer thread. It groups queued jobs into size-limited batches, syncs each batch once,
+//! and then acknowledges its jobs.
 
 use super::super::database::Batch;
 use super::super::entry::{LogEntry, LogPos, Vote};
@@ -17,16 +17,15 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 
 const LOG_TARGET: &str = "curfew_consensus::store::log::writer";
 
-/// The most keys that one step of a purge removes while nothing is appended. Appends are served
-/// between two steps.
+/// The maximum number of keys that a purge step removes while the log is idle. Appends run between
+/// steps.
 const PURGE_CHUNK: usize = 1_000;
-/// The smallest step, so that a purge ends under any load.
+/// Guarantees that a purge makes progress under any load.
 const PURGE_CHUNK_MIN: usize = 2;
 
-/// Receives the result of a job.
 pub(super) type OnWritten = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
-/// A request to the writer. The permit is the job's share of the queue.
+/// A request to the writer. The permit holds queue capacity until the job completes.
 pub(super) enum LogJob {
     Write {
         work: LogWork,
@@ -37,7 +36,6 @@ pub(super) enum LogJob {
 }
 
 impl LogJob {
-    /// How many bytes of entries it appends.
     fn bytes(&self) -> usize {
         match self {
             Self::Write {
@@ -59,27 +57,25 @@ pub(super) enum LogWork {
 
 pub(super) struct LogWriter {
     shared: Arc<LogState>,
-    /// How far the tables are durable. The log is not purged beyond that.
+    /// The last entry that is durable in the tables. The log is never purged past it.
     tables_durable: watch::Receiver<Option<LogPos>>,
-    /// The end of the log on the disk, including the current round.
+    /// The last entry written, including the current batch.
     last: Option<LogPos>,
     purge: Purge,
-    /// `None` in a store of format 3.
+    /// `None` in a format 3 store.
     segments: Option<SegmentWriter>,
 }
 
-/// A purge in three stages. `wanted`: it waits until the tables are durable. `granted`: its
-/// position is written, and the entries are being removed. It is over when `next` has passed
-/// `granted`, and no further segment can be deleted.
+/// The progress of a purge. It is `pending` until the tables are durable, and becomes `active` once
+/// its position is written. It completes when `next_index` passes that position and no more
+/// segments can be deleted.
 #[derive(Default)]
 struct Purge {
     wanted: Option<LogPos>,
     granted: Option<LogPos>,
-    /// The index at which the next step in the database begins.
+    /// The index at which the next step resumes removing database keys.
     next: u64,
-    /// Whether the next step looks for a segment to delete.
     deletes_segments: bool,
-    /// How many keys the next step removes.
     chunk: usize,
 }
 
@@ -97,10 +93,9 @@ impl Purge {
         self.wanted = self.wanted.filter(|wanted| wanted.index > upto.index);
     }
 
-    /// Sets the size of the next step, so that the step does not delay the next append for long.
-    /// After a round, a step removes at most twice as much as the round appended. So the purge is
-    /// still faster than the log grows. While no jobs come, each step is twice as large as the one
-    /// before, so an append waits hardly longer than the time since the previous append.
+    /// Sizes the next step so that it doesn't delay appends for long. After a batch, a step removes
+    /// up to twice as much as was appended, so the purge outpaces log growth. While the log is
+    /// idle, the step size doubles, so an append waits about as long as the idle period at most.
     fn pace(&mut self, appended: Option<AppendedEntries>) {
         let chunk = match appended {
             Some(AppendedEntries {
@@ -133,7 +128,7 @@ impl LogWriter {
         if let Some(found) = found {
             writer.resume_segments(found)?;
         }
-        // First remove what an interrupted purge has left.
+        // Resume any interrupted purge.
         if let Some(upto) = bounds.last_purged {
             writer.purge.grant(upto);
         }
@@ -154,7 +149,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Works until the store is closed.
+    /// Runs until the store is closed.
     pub(super) fn run(mut self, mut jobs: UnboundedReceiver<LogJob>) {
         loop {
             let first = if self.purge.is_removing() {
@@ -178,7 +173,7 @@ impl LogWriter {
         self.round(Vec::new());
     }
 
-    /// The next job, or `None` when a waiting purge can continue.
+    /// Waits for the next job, or returns `None` once a pending purge can proceed.
     async fn next(&mut self, jobs: &mut UnboundedReceiver<LogJob>) -> Option<LogJob> {
         let Some(wanted) = self.purge.wanted else {
             return jobs.recv().await;
@@ -196,7 +191,7 @@ impl LogWriter {
         }
     }
 
-    /// Writes and syncs all jobs, then gives all callers the same result.
+    /// Writes and syncs the jobs, then passes the same result to every callback.
     fn round(&mut self, jobs: Vec<LogJob>) -> AppendedEntries {
         let (mut works, mut reported) = (Vec::new(), Vec::new());
         for job in jobs {
@@ -243,8 +238,8 @@ impl LogWriter {
                     self.last = last;
                 }
                 LogWork::Purge(upto) if !covers(self.last, upto) => {
-                    // A snapshot reaches beyond the end of the log, and the next entries follow the
-                    // snapshot. So this purge cannot wait.
+                    // A snapshot extends past the end of the log and the next entries will follow
+                    // it, so this purge can't be deferred.
                     shared.promise_committed()?;
                     changes.put_purged(upto)?;
                     self.last = Some(upto);
@@ -266,7 +261,7 @@ impl LogWriter {
             self.publish(appended);
         }
         if wants_upgrade && self.segments.is_none() {
-            // The steps of a purge are not synced otherwise.
+            // Purge steps may have left unsynced changes.
             shared.files.db.sync()?;
             shared.files.directory.upgrade_format(shared.files.store)?;
             self.resume_segments(FoundSegments::none())?;
@@ -294,7 +289,8 @@ impl LogWriter {
         }
     }
 
-    /// Continues a purge: writes its position once the tables allow it, and removes some entries.
+    /// Advances a purge by writing its position once the tables are durable, and then removing some
+    /// entries.
     fn purge_step(&mut self) -> Result<(), StoreError> {
         let durable = *self.tables_durable.borrow();
         if let Some(upto) = self.purge.wanted.filter(|wanted| covers(durable, *wanted)) {
@@ -320,7 +316,7 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Removes a chunk of entries from the database. Returns their number.
+    /// Removes some entries from the database and returns how many.
     fn remove_keys(&mut self, upto: u64) -> Result<usize, StoreError> {
         let db = &self.shared.files.db;
         let removal = layout::remove_first(db, self.purge.next, upto, self.purge.chunk)?;
@@ -331,7 +327,7 @@ impl LogWriter {
         Ok(removal.entries)
     }
 
-    /// Deletes one segment, if the purge has one left. Returns the number of its entries.
+    /// Deletes the oldest segment if it is fully purged, and returns its entry count.
     fn delete_segment(&mut self, upto: u64) -> Result<usize, StoreError> {
         let deleted = match &mut self.segments {
             Some(segments) if self.purge.deletes_segments => segments.delete_oldest(upto)?,
@@ -341,8 +337,8 @@ impl LogWriter {
         Ok(usize::try_from(deleted.unwrap_or(0)).unwrap_or(usize::MAX))
     }
 
-    /// Changes the database between two rounds. The next round syncs the database only if its entries
-    /// go there.
+    /// Applies a purge's changes to the database. With segments, this must sync, because later
+    /// appends won't sync the database.
     fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         let db = &self.shared.files.db;
         db.apply(batch)?;
@@ -353,8 +349,8 @@ impl LogWriter {
     }
 }
 
-/// The committed position, if it has changed and the log on the disk, which ends at `last`, has its
-/// entry.
+/// Returns the committed position if it has changed and is not past `last`, and clears its dirty
+/// flag.
 #[allow(clippy::option_option)]
 fn committed_to_write(shared: &LogState, last: Option<LogPos>) -> Option<Option<LogPos>> {
     let mut memory = shared.memory();
@@ -363,8 +359,8 @@ fn committed_to_write(shared: &LogState, last: Option<LogPos>) -> Option<Option<
     due.then_some(memory.committed)
 }
 
-/// The jobs for the next round. Their callers wait for each other, so there are no more after
-/// [`BATCH_BYTES_MAX`].
+/// Collects queued jobs up to [`BATCH_BYTES_MAX`]. The limit bounds latency, because every job
+/// waits for the whole batch.
 fn jobs_of_next_round(first: Option<LogJob>, jobs: &mut UnboundedReceiver<LogJob>) -> Vec<LogJob> {
     let mut waiting: Vec<_> = first.into_iter().collect();
     let mut bytes: usize = waiting.iter().map(LogJob::bytes).sum();

@@ -1,4 +1,4 @@
-//! A snapshot file. It is written once, read back before it is trusted, and then never changed.
+//! The snapshot file format. Files are immutable and are verified before use.
 //!
 //! ```text
 //! "CURFSNAP"  version u16  header length u32  crc32c u32 of version, length and header  header (row.rs, SnapshotMeta)
@@ -23,15 +23,14 @@ const VERSION: u16 = 1;
 const PREFIX_LEN: usize = 18;
 const ROW_PREFIX_LEN: usize = 10;
 const TRAILER_LEN: usize = 12;
-/// The longest header: a membership and the fields before it.
+/// Enough for the largest membership plus the fixed-size fields.
 const HEADER_BYTES_MAX: usize = MEMBERSHIP_BYTES_MAX + 1024;
-/// The most bytes that `read_chunk` returns.
+/// The maximum size that `read_chunk` returns.
 const CHUNK_BYTES_MAX: usize = 16 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
-/// After this many bytes, a snapshot that is being written is synced.
 const UNSYNCED_MAX_BYTES: usize = 1024 * 1024;
 
-/// A snapshot file. It stays readable even if it is renamed or deleted meanwhile.
+/// An open snapshot file, which remains readable even if it is renamed or deleted.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     path: PathBuf,
@@ -68,7 +67,7 @@ impl SnapshotFile {
     /// Reads the whole file and checks every checksum. Blocking.
     ///
     /// # Errors
-    /// When it cannot be read or is damaged.
+    /// Fails if the file is unreadable or damaged.
     pub fn verify(&self) -> Result<(), StoreError> {
         self.rows().try_for_each(|row| row.map(|_| ()))
     }
@@ -91,35 +90,32 @@ impl SnapshotFile {
         check().map_err(|error| read_error(&self.path, error))
     }
 
-    /// The metadata of the snapshot.
     #[must_use]
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
     }
 
-    /// The path of the file.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its length in bytes.
     #[must_use]
     #[allow(clippy::len_without_is_empty)]
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether the file is much larger than a state with rows of this size needs.
+    /// Returns whether the file is much larger than needed for `rows_bytes` of rows.
     pub fn is_oversized(&self, rows_bytes: u64) -> bool {
         self.len > rows_bytes + rows_bytes / 2 + (32 << 20)
     }
 
-    /// Reads up to `max` bytes from `offset` on, but at most 16 MiB. Returns fewer only at the end
-    /// of the file. Blocking.
+    /// Reads up to `max` bytes at `offset`, capped at 16 MiB. A short read indicates the end of the
+    /// file. Blocking.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// Fails on an I/O error.
     pub fn read_chunk(&self, offset: u64, max: usize) -> Result<Vec<u8>, StoreError> {
         let left = usize::try_from(self.len.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut chunk = vec![0; left.min(max).min(CHUNK_BYTES_MAX)];
@@ -129,8 +125,8 @@ impl SnapshotFile {
         Ok(chunk)
     }
 
-    /// The rows in key order, each of them checked. A wrong trailer is an error after the last row.
-    /// Blocking.
+    /// Iterates over the rows in key order, verifying each one. An invalid trailer yields an error
+    /// after the last row. Blocking.
     #[must_use]
     pub fn rows(&self) -> SnapshotRows {
         SnapshotRows {
@@ -140,7 +136,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Reads the bytes of the file, from its start.
+    /// Returns a reader over the file's raw bytes.
     #[must_use]
     pub fn reader(&self) -> impl Read + Send + use<> {
         At {
@@ -149,7 +145,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Whether a log that was purged up to `purged` continues this snapshot without a gap.
+    /// Returns whether this snapshot includes all entries up to `purged`.
     pub(super) fn reaches(&self, purged: Option<LogPos>) -> bool {
         self.meta.last.map(|last| last.index) >= purged.map(|purged| purged.index)
     }
@@ -159,8 +155,7 @@ impl SnapshotFile {
     }
 }
 
-/// Writes a snapshot to `file` and syncs it. The header gets the number of rows that `rows`
-/// returned.
+/// Writes and syncs a snapshot, filling in the header's row count.
 pub(super) fn write(
     file: File,
     path: &Path,
@@ -188,8 +183,7 @@ pub(super) fn write(
     let crc = crc32c::crc32c_combine(crc32c::crc32c(&meta.encode()), crc, len);
     let trailer = [&meta.rows.to_be_bytes()[..], &crc.to_be_bytes()].concat();
     out.write_all(&trailer).map_err(failed)?;
-    // The length of the header does not depend on the number of rows, so the header can be
-    // overwritten.
+    // Rewrite the header in place with the final row count, which doesn't change its length.
     out.seek(SeekFrom::Start(0)).map_err(failed)?;
     out.write_all(&header(&meta)).map_err(failed)?;
     let out = out
@@ -198,8 +192,8 @@ pub(super) fn write(
     out.file.sync_all().map_err(failed)
 }
 
-/// A file that is synced again and again while it is written. If all of it were synced at the end,
-/// the log would have to wait for that, because both share the journal of the file system.
+/// A writer that syncs periodically. One large sync at the end would stall the log, because both
+/// share the file system's journal.
 struct Steady {
     file: File,
     unsynced: usize,
@@ -253,7 +247,7 @@ fn row_prefix(key: &[u8], value: &[u8]) -> [u8; ROW_PREFIX_LEN] {
 /// used in error messages. Blocking.
 ///
 /// # Errors
-/// The header cannot be read or is damaged.
+/// Fails if the header is unreadable or damaged.
 pub fn read_snapshot(
     from: impl Read + Send + 'static,
     path: &Path,
@@ -281,7 +275,7 @@ fn buffered(from: impl Read + Send + 'static) -> Buffered {
     BufReader::with_capacity(BUFFER_BYTES, Box::new(from))
 }
 
-/// The rows of a snapshot, as they are read.
+/// An iterator over a snapshot's rows.
 pub struct SnapshotRows {
     path: PathBuf,
     reader: Buffered,
@@ -412,7 +406,7 @@ fn read_error(path: &Path, error: io::Error) -> StoreError {
     }
 }
 
-/// A reader with its own position in a file that has other readers too.
+/// Reads a shared file at an independent offset.
 struct At {
     file: Arc<File>,
     offset: u64,

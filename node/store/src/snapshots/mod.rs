@@ -1,5 +1,4 @@
-//! Snapshots of the state. This node creates them or receives them from a peer, verifies them
-//! before it trusts them, and keeps the newest few.
+//! Creates, receives, and verifies snapshots, and retains the newest few.
 //!
 //! A failure here does not stop the store, because no acknowledged write depends on a snapshot.
 
@@ -25,12 +24,12 @@ use tracing::warn;
 const LOG_TARGET: &str = "curfew_consensus::store::snapshots";
 
 const ENDING: &str = "snap";
-/// The largest snapshot that is received: 256 GiB.
+/// The maximum size of a received snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 256 << 30;
 /// The free space that installing a snapshot must leave for the log and sled's overhead.
 const INSTALL_MARGIN_BYTES: u64 = 16 << 20;
 
-/// The snapshots of this store. All clones share them.
+/// A shared handle to the store's snapshots.
 #[derive(Clone)]
 pub struct Snapshots(Arc<SnapshotParts>);
 
@@ -40,14 +39,12 @@ struct SnapshotParts {
     kept: usize,
     /// The verified snapshots, oldest first.
     files: Mutex<Vec<SnapshotFile>>,
-    /// The last purged log entry at the time when the store was opened.
+    /// The last purged log entry as of startup.
     purged: Option<LogPos>,
-    /// Makes the names of unfinished files unique.
     drafts: AtomicU64,
 }
 
 impl Snapshots {
-    /// Starts with the snapshots that were found. `purged` is the last purged entry of the log.
     pub fn start(
         directory: Directory,
         health: Health,
@@ -66,9 +63,8 @@ impl Snapshots {
         }))
     }
 
-    /// The newest snapshot. It was verified when it was created or when the store was opened.
-    /// Returns `None` if that snapshot ends before the log begins, because entries would be missing
-    /// between the two. This can happen when a newer snapshot was damaged.
+    /// Returns the newest verified snapshot, or `None` if there is a gap between it and the log,
+    /// which can happen if a newer snapshot was corrupt.
     #[must_use]
     pub fn newest(&self) -> Option<SnapshotFile> {
         self.files()
@@ -77,12 +73,12 @@ impl Snapshots {
             .cloned()
     }
 
-    /// Writes a snapshot, reads it back, and keeps it. The rows must come in key order; `meta.rows`
-    /// is set to their number. Blocking.
+    /// Writes and verifies a snapshot. The rows must be sorted by key, and `meta.row_count` is set
+    /// automatically. Blocking.
     ///
     /// # Errors
-    /// When the file cannot be written, when other bytes are read back than were written, or when a
-    /// row is too large. Then no snapshot is left.
+    /// Fails on an I/O error, a checksum mismatch, or an oversized row. The partial file is
+    /// removed.
     pub fn create(
         &self,
         meta: SnapshotMeta,
@@ -101,11 +97,10 @@ impl Snapshots {
         self.keep(draft)
     }
 
-    /// Begins to receive a snapshot from elsewhere. The hint becomes part of the name of the
-    /// unfinished file.
+    /// Starts receiving a snapshot into a temporary file whose name includes `name_hint`.
     ///
     /// # Errors
-    /// When the file cannot be created.
+    /// Fails if the file cannot be created.
     pub fn receive(&self, name_hint: &str) -> Result<Receiving, StoreError> {
         Ok(Receiving {
             draft: self.draft(name_hint)?,
@@ -114,7 +109,7 @@ impl Snapshots {
         })
     }
 
-    /// How many more free bytes the disk needs to receive the rest of a snapshot and install it.
+    /// Returns how many bytes must be freed to receive the rest of a snapshot and install it.
     #[must_use]
     pub fn missing_space(&self, total_bytes: u64, received_bytes: u64) -> u64 {
         let health = &self.0.health;
@@ -130,7 +125,7 @@ impl Snapshots {
             .saturating_sub(free)
     }
 
-    /// Removes the snapshots that end before `index`, if there is a newer one.
+    /// Removes snapshots older than `index`, but always retains the newest one.
     pub fn remove_before(&self, index: u64) {
         let mut files = self.files();
         while files.len() > 1 && files[0].meta().index() < index {
@@ -157,8 +152,8 @@ impl Snapshots {
         })
     }
 
-    /// Verifies a synced draft, gives it its final name, and removes the oldest snapshots beyond
-    /// the number to keep, and those of a much larger state.
+    /// Verifies a synced temporary file and renames it into place. Then removes older snapshots
+    /// that exceed the retention limit or are much larger than the new one.
     fn keep(&self, draft: SnapshotDraft) -> Result<SnapshotFile, StoreError> {
         let file = SnapshotFile::open(&draft.path)?;
         file.verify_checksum()?;
@@ -187,7 +182,7 @@ impl Snapshots {
     }
 }
 
-/// A snapshot that is being received. If it is dropped before `finish`, it leaves no file behind.
+/// Writes an incoming snapshot to disk. Dropping it before `finish` deletes the partial file.
 pub struct Receiving {
     draft: SnapshotDraft,
     received: u64,
@@ -198,8 +193,7 @@ impl Receiving {
     /// Writes a chunk at its offset. A chunk may be written more than once. Blocking.
     ///
     /// # Errors
-    /// When the chunk would leave a gap, the snapshot is larger than 256 GiB, or the file cannot be
-    /// written.
+    /// Fails if the chunk would leave a gap, the snapshot exceeds 256 GiB, or the write fails.
     pub fn write_at(&mut self, offset: u64, chunk: &[u8]) -> Result<(), StoreError> {
         if offset > self.received {
             return Err(StoreError::Refused("a chunk of a snapshot is missing"));
@@ -216,10 +210,10 @@ impl Receiving {
         Ok(())
     }
 
-    /// Syncs the file, verifies it, and keeps it. Blocking.
+    /// Syncs, verifies, and stores the snapshot. Blocking.
     ///
     /// # Errors
-    /// When the received bytes are not a whole snapshot. Then the file is deleted.
+    /// Fails and deletes the file if the snapshot is incomplete or corrupt.
     pub fn finish(self) -> Result<SnapshotFile, StoreError> {
         self.draft
             .file
@@ -230,8 +224,7 @@ impl Receiving {
     }
 }
 
-/// A file that is not trusted yet. It is deleted when this value is dropped, unless it was renamed
-/// before.
+/// An unverified snapshot file, which is deleted on drop unless it has been renamed.
 struct SnapshotDraft {
     file: File,
     path: PathBuf,
@@ -258,18 +251,15 @@ fn remove(path: &Path) {
     }
 }
 
-// When the store is opened, each file is read to its end before it is trusted. A damaged file does
-// not prevent the start. It is renamed, so that an operator can examine it, and only the newest
-// damaged file is kept.
+// Every snapshot is verified at startup. A corrupt one doesn't prevent startup, but is renamed so
+// that an operator can examine it. Only the newest corrupt file is retained.
 
-/// The extension of a damaged snapshot.
 const DAMAGED: &str = "damaged";
 
-/// Verified snapshots, oldest first.
+/// The valid snapshots found at startup, oldest first.
 pub struct FoundSnapshots(Vec<SnapshotFile>);
 
 impl FoundSnapshots {
-    /// For a new store.
     pub fn none() -> Self {
         Self(Vec::new())
     }
@@ -296,7 +286,7 @@ impl FoundSnapshots {
         Ok(Self(files))
     }
 
-    /// The newest snapshot, if the log continues it without a gap.
+    /// Returns the newest snapshot, unless there is a gap between it and the log.
     pub fn newest(&self, purged: Option<LogPos>) -> Option<&SnapshotFile> {
         self.0.last().filter(|file| file.reaches(purged))
     }

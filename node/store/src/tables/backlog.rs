@@ -11,16 +11,18 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-/// To replay a change takes about as long as this many further bytes of its row.
+/// The fixed cost of replaying one change, expressed as an equivalent number of row bytes.
 const CHANGE_BYTES: u64 = 700;
-/// The changes are due when their replay has this many bytes, or as many as all rows if that is more.
+/// A checkpoint is due when the replay cost reaches this value or the total row size, whichever is
+/// larger.
 const REPLAY_BYTES_MIN: u64 = 256 << 20;
-/// At this multiple, further changes wait for the disk. So the replay after a kill is bounded.
+/// Writes block at this multiple of the checkpoint threshold, which bounds replay time after a
+/// crash.
 const OVERDUE_FACTOR: u64 = 4;
-/// A row that waits for the sync of the log counts as one more for each of these bytes that it has.
+/// Each KiB of row data counts as one extra row toward the limit on unsynced rows.
 const ROW_WEIGHT_BYTES: usize = 1_024;
 
-/// The changes of log entries that were applied together.
+/// The changes from one batch of applied log entries.
 pub(super) struct AppliedRows {
     pub(super) applied: LogPos,
     pub(super) membership: Option<(LogPos, Bytes)>,
@@ -34,27 +36,27 @@ impl AppliedRows {
     }
 }
 
-/// The key of a row, and its new value. `None`: the row is removed.
+/// A row's key and its new value, or `None` if the row was deleted.
 pub(super) type RowChange<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// Row keys are short, and storing them inline saves a cache miss on each lookup.
 type InlineKey = SmallVec<[u8; 16]>;
 
-/// The last value of a row. The state has the same bytes, so they need no further memory.
+/// A row's latest value. The bytes are shared with the in-memory state.
 struct LastValue {
     value: Option<Arc<[u8]>>,
     /// Whether the row did not exist before these changes.
     is_new: bool,
 }
 
-/// The last change of each row, for entries that the log has synced.
+/// The latest change to each row, from entries that the log has synced.
 #[derive(Default)]
 pub(super) struct Checkpoint {
-    /// The last of these entries; `None` if there is none.
+    /// The last entry included, or `None` if the checkpoint is empty.
     pub(super) applied: Option<LogPos>,
     pub(super) membership: Option<(LogPos, Bytes)>,
     rows: HashMap<InlineKey, LastValue, foldhash::fast::RandomState>,
-    /// How much disk these changes need.
+    /// The disk space that these changes need.
     pub(super) bytes: u64,
     replay_bytes: u64,
 }
@@ -92,7 +94,7 @@ impl Checkpoint {
         }
     }
 
-    /// The changes in key order.
+    /// Returns the changes in key order.
     pub(super) fn sorted(&self) -> Vec<RowChange<'_>> {
         let mut changes: Vec<_> = (self.rows.iter())
             .map(|(key, last)| (&key[..], last.value.as_deref()))
@@ -102,22 +104,22 @@ impl Checkpoint {
     }
 }
 
-/// All changes that wait for the table writer.
+/// The changes waiting for the table writer.
 #[derive(Default)]
 pub(super) struct PendingChanges {
-    /// The last entry that is here or in the tables.
+    /// The last entry that was queued or written.
     pub(super) last: Option<LogPos>,
-    /// The size of all rows after that entry. `None` until the tables are loaded.
+    /// The total size of all rows as of `last`, or `None` until the tables are loaded.
     pub(super) rows_bytes: Option<u64>,
     /// The changes that may be written.
     pub(super) ready: Checkpoint,
-    /// The changes whose entries the log has not yet synced, and the sum of their weights.
+    /// Changes whose log entries have not been synced yet.
     unsynced: VecDeque<AppliedRows>,
     unsynced_weight: usize,
 }
 
 impl PendingChanges {
-    /// An empty backlog of tables that end at `last`.
+    /// Creates an empty backlog for tables that end at `last`.
     pub(super) fn after(last: Option<LogPos>, rows_bytes: Option<u64>) -> Self {
         Self {
             last,
@@ -139,7 +141,7 @@ impl PendingChanges {
         self.unsynced.push_back(changes);
     }
 
-    /// Makes the changes ready whose entries the log has synced.
+    /// Marks the changes up to `synced` as ready to write.
     pub(super) fn advance(&mut self, synced: LogPos) {
         let is_synced = |changes: &mut AppliedRows| changes.applied.index <= synced.index;
         while let Some(changes) = self.unsynced.pop_front_if(is_synced) {
@@ -148,7 +150,7 @@ impl PendingChanges {
         }
     }
 
-    /// Takes back changes that the writer could not write. They are older than all that are here.
+    /// Requeues changes that could not be written. Newer changes take precedence over them.
     pub(super) fn put_back(&mut self, older: Checkpoint) {
         let newer = std::mem::replace(&mut self.ready, older);
         let Some(applied) = newer.applied else { return };
@@ -167,17 +169,17 @@ impl PendingChanges {
         self.ready.replay_bytes = replay_bytes;
     }
 
-    /// The index up to which the log must sync before further changes are ready.
+    /// Returns the index that the log must sync before more changes become ready.
     pub(super) fn awaited(&self) -> Option<u64> {
         self.unsynced.front().map(|changes| changes.applied.index)
     }
 
-    /// Whether the replay of the changes would take long.
+    /// Returns whether the ready changes would take too long to replay after a crash.
     pub(super) fn is_due(&self) -> bool {
         self.ready.replay_bytes >= self.due_bytes()
     }
 
-    /// Whether further changes must wait, for the log or for the table writer.
+    /// Returns whether new changes must wait for the log or the table writer to catch up.
     pub(super) fn is_full(&self, unsynced_rows_max: usize) -> bool {
         self.unsynced_weight >= unsynced_rows_max
             || self.ready.replay_bytes >= OVERDUE_FACTOR * self.due_bytes()

@@ -1,9 +1,10 @@
-//! The base: all rows as of the database's creation. Later changes are stored in runs (runs.rs).
+//! The base: all rows as of the database's creation. Later changes are stored in runs (see
+//! sorted_runs.rs).
 //!
 //! - `r` + key: a row (row.rs).
 //! - `b` + key: a block of rows (blocks.rs). A row under its own key takes precedence.
-//! - `x` + key + part u32: the rest of a long row.
-//! - `c` or `s` + a byte: an empty record (filler.rs).
+//! - `x` + key + chunk u32: the continuation of a large row.
+//! - `c` or `s` + a byte: an empty padding record (bulk_loader.rs).
 
 use super::super::database::Database;
 use super::super::error::StoreError;
@@ -14,14 +15,14 @@ use super::filler::Filler;
 
 const ROWS: (&[u8], &[u8]) = (b"r", b"s");
 const CONTINUATIONS: &[u8] = b"x";
-/// A new database is synced in steps of this size. The log would have to wait for one large sync,
-/// because both share the journal of the file system.
+/// A new database is synced in steps of this size. One large sync would stall the log, because both
+/// share the file system's journal.
 const UNSYNCED_BYTES_MAX: usize = 2 << 20;
 
-/// Gets the key and the value of one row after the other.
+/// A callback that receives each row's key and value.
 pub(super) type EachRow<'a> = dyn FnMut(&[u8], &[u8]) -> Result<(), StoreError> + 'a;
 
-/// Fills a new database with the rows that `rows` reports in key order. Returns their number and size.
+/// Fills a new database with rows that are sorted by key. Returns their count and total size.
 pub(super) fn write(
     db: &Database,
     may_use_blocks: bool,
@@ -50,7 +51,7 @@ pub(super) fn write(
     Ok((count, bytes))
 }
 
-/// Calls `each` for every row in key order. The CRC of each row is checked.
+/// Verifies and visits every row in key order.
 pub(super) fn each_row(db: &Database, each: &mut EachRow<'_>) -> Result<(), StoreError> {
     let mut own_rows = db.range(ROWS.0, ROWS.1).peekable();
     for block in Block::all(db) {
@@ -71,7 +72,7 @@ pub(super) fn each_row(db: &Database, each: &mut EachRow<'_>) -> Result<(), Stor
     own_rows.try_for_each(|pair| pair.and_then(|(own, head)| own_row(db, &own[1..], &head, each)))
 }
 
-/// Calls `each` for the row whose record begins with `head`.
+/// Visits a row that is not in a block, given its first chunk.
 fn own_row(
     db: &Database,
     key: &[u8],

@@ -1,9 +1,9 @@
-//! Blocks: short rows of the base that are stored together under one key, since format 4. sled spends
-//! about 10 us on each key, whatever its value.
+//! Packs small rows into blocks that share one key (since format 4), because sled spends about 10
+//! µs per key regardless of value size.
 //!
-//! The key of a block is `b` + the key of its last row. Its value is sealed, and has
-//! `[key length u16][value length u16][key][value]` for each row, in key order. No two blocks overlap.
-//! The keys of a block have the same first byte, which releases before level 22 rely on.
+//! A block's key is `b` + its last row's key. Its value is a checksum followed by
+//! `[key length u16][value length u16][key][value]` for each row, in key order. Blocks never
+//! overlap. All keys in a block start with the same byte, which releases before level 22 rely on.
 
 use super::super::database::{Database, StoredBytes};
 use super::super::error::StoreError;
@@ -11,17 +11,15 @@ use super::super::fields::{FieldReader, PART_BYTES, SEAL_BYTES, seal, unseal};
 use super::super::row::ROW_KEY_BYTES_MAX;
 use super::filler::Filler;
 
-/// The first key of all blocks, and the first key after them.
 pub(super) const BLOCKS: (&[u8], &[u8]) = (b"b", b"c");
-/// A block with this many bytes takes no further row.
+/// A block is flushed once it reaches this size.
 const BLOCK_BYTES: usize = 3 * 1024;
-/// A longer value gains little from a block.
+/// Larger values are stored separately, because packing them saves little.
 pub(super) const VALUE_BYTES_MAX: usize = 1_024;
 
 /// The key and the value of a row.
 pub(super) type RowBytes<'a> = (&'a [u8], &'a [u8]);
 
-/// The block that is being written.
 #[derive(Default)]
 pub(super) struct OpenBlock {
     body: Vec<u8>,
@@ -29,7 +27,7 @@ pub(super) struct OpenBlock {
 }
 
 impl OpenBlock {
-    /// Adds a row with a short value, to this block or to the next one.
+    /// Adds a small row, starting a new block if necessary.
     pub(super) fn add(
         &mut self,
         filler: &mut Filler<'_>,
@@ -54,7 +52,7 @@ impl OpenBlock {
         Ok(())
     }
 
-    /// Writes the block, if it has a row.
+    /// Writes the block unless it is empty.
     pub(super) fn close(&mut self, filler: &mut Filler<'_>) -> Result<(), StoreError> {
         if self.body.is_empty() {
             return Ok(());
@@ -66,20 +64,19 @@ impl OpenBlock {
     }
 }
 
-/// A block as it is stored.
 pub(super) struct Block {
     key: StoredBytes,
     record: StoredBytes,
 }
 
 impl Block {
-    /// The blocks in key order.
+    /// Iterates over all blocks in key order.
     pub(super) fn all(db: &Database) -> impl Iterator<Item = Result<Self, StoreError>> {
         let pairs = db.range(BLOCKS.0, BLOCKS.1);
         pairs.map(|pair| pair.map(|(key, record)| Self { key, record }))
     }
 
-    /// Its rows, in key order. The CRC is checked.
+    /// Verifies the checksum and returns the rows in key order.
     pub(super) fn rows(&self, db: &Database) -> Result<Vec<RowBytes<'_>>, StoreError> {
         unseal(&self.key, &self.record)
             .and_then(decode)

@@ -1,4 +1,4 @@
-//! Writes many new records into a database, so that sled writes each of them only once.
+//! Bulk-loads records in a way that makes sled write each value only once.
 //!
 //! sled splits a page at its 17th key and rewrites both halves, which would write each value three
 //! times. To avoid that, each key first gets an empty value, and gets its real value once its page
@@ -8,22 +8,22 @@ use super::super::database::Database;
 use super::super::error::StoreError;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A page of sled splits when it has this many keys.
+/// A sled page splits when it reaches this many keys.
 const PAGE_KEYS: u8 = 17;
 
-/// The key and the value of a record that has only its empty value so far.
+/// A record whose key was inserted with an empty placeholder value.
 type Reserved = (Vec<u8>, Vec<u8>);
 
 pub(super) struct Filler<'a> {
     db: &'a Database,
-    /// By the first byte of their keys.
+    /// Pending records, grouped by the first byte of their key.
     reserved: BTreeMap<u8, VecDeque<Reserved>>,
     unsynced: usize,
     unsynced_max: usize,
 }
 
 impl<'a> Filler<'a> {
-    /// The filler syncs the database whenever it has written `unsynced_max` bytes.
+    /// Creates a loader that syncs after every `unsynced_bytes_max` bytes.
     pub(super) fn new(db: &'a Database, unsynced_max: usize) -> Self {
         Self {
             db,
@@ -33,8 +33,8 @@ impl<'a> Filler<'a> {
         }
     }
 
-    /// Puts a page of empty records at the end of a range of keys. The last page of the range is written
-    /// at each split, and would else have long records of the next range.
+    /// Inserts a page of empty records at the end of a key range. The range's last page is
+    /// rewritten on every split, so it must not contain large records from the next range.
     pub(super) fn fence(&self, end: &[u8]) -> Result<(), StoreError> {
         (0..PAGE_KEYS).try_for_each(|number| self.db.insert(&[end, &[number]].concat(), &[]))
     }
@@ -49,7 +49,7 @@ impl<'a> Filler<'a> {
         oldest.map_or(Ok(()), |oldest| self.fill(&oldest))
     }
 
-    /// Writes the last values. The caller syncs them.
+    /// Writes the remaining values. The caller must sync the database afterward.
     pub(super) fn finish(mut self) -> Result<(), StoreError> {
         let mut rest = std::mem::take(&mut self.reserved).into_values().flatten();
         rest.try_for_each(|reserved| self.fill(&reserved))

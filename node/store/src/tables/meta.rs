@@ -2,8 +2,8 @@
 //!
 //! - `mapplied`, `mmembership`: the last entry and the last membership of the base.
 //! - `mruns`: `[number of runs u32][last entry of the base][last entry of the runs][their membership]`.
-//! - `mloading`: exists as long as the base is not complete.
-//! - `minstalled`: the position of the last snapshot that has replaced the rows.
+//! - `mloading`: present while the base is incomplete.
+//! - `minstalled`: the position of the last installed snapshot.
 //!
 //! Releases before level 22 read only the base. They get the rest from the log or a snapshot, and
 //! they modify the base. The runs are therefore valid only while the base ends at the entry
@@ -21,10 +21,10 @@ const LOADING: &[u8] = b"mloading";
 const MEMBERSHIP: &[u8] = b"mmembership";
 const RUNS: &[u8] = b"mruns";
 
-/// What a database of the tables contains.
+/// Describes the contents of a table database.
 #[derive(Clone, Default)]
 pub(super) struct Contents {
-    /// Where the base and all runs end.
+    /// The last entry and membership, including all runs.
     pub(super) end: TablesMeta,
     pub(super) runs: u32,
     base_applied: Option<LogPos>,
@@ -33,7 +33,7 @@ pub(super) struct Contents {
 }
 
 impl Contents {
-    /// A base without runs.
+    /// Returns the manifest for a base without runs.
     pub(super) fn of_base(end: TablesMeta, installed: Option<LogPos>) -> Self {
         Self {
             base_applied: end.last_applied,
@@ -43,7 +43,7 @@ impl Contents {
         }
     }
 
-    /// Tables that a snapshot must replace.
+    /// Returns a manifest that forces the tables to be reloaded from a snapshot.
     pub(super) fn incomplete() -> Self {
         Self {
             is_incomplete: true,
@@ -66,7 +66,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Records what the base of a new database contains.
+    /// Writes the metadata for a new database's base.
     pub(super) fn write_base(&self, db: &Database) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         for (key, pos) in [(APPLIED, self.base_applied), (INSTALLED, self.installed)] {
@@ -85,7 +85,7 @@ impl Contents {
         db.apply(batch)
     }
 
-    /// Makes the runs count.
+    /// Commits the runs by writing their metadata.
     pub(super) fn write_runs(&self, db: &Database) -> Result<(), StoreError> {
         let mut body = self.runs.to_be_bytes().to_vec();
         row::put_pos(&mut body, self.base_applied);

@@ -34,13 +34,11 @@ use writer::{OnDurable, TableJob, TableState, TableWriter};
 
 const LOG_TARGET: &str = "curfew_consensus::store::tables";
 
-/// At startup, the reader passes on rows in batches of about this many bytes.
+/// The approximate size of each batch of rows read at startup.
 const READ_BYTES: usize = 128 << 10;
-/// How many such batches the reader may be ahead.
 const READ_BATCHES_MAX: usize = 8;
 
-/// The tables. All clones share them. Dropping the last clone waits until everything that may be
-/// written is durable.
+/// A shared handle to the tables. Dropping the last clone waits for a final checkpoint.
 #[derive(Clone)]
 pub struct Tables(Arc<TableParts>);
 
@@ -79,7 +77,7 @@ impl Tables {
         })))
     }
 
-    /// As [`Self::queue`], but first waits while the log or the tables are far behind.
+    /// Like [`Self::queue`], but first waits if the backlog is full.
     pub async fn write(
         &self,
         applied: LogPos,
@@ -91,11 +89,11 @@ impl Tables {
         self.queue(applied, membership, rows)
     }
 
-    /// Queues the changes that the log entries up to `applied` have made.
+    /// Queues the changes from the log entries up to `applied`.
     ///
     /// # Errors
-    /// Fails if the store has failed, if `applied` does not advance, or if a key, a row or the
-    /// membership is too large. Then nothing is queued.
+    /// Fails without queuing anything if the store has failed, `applied` does not advance, or a
+    /// key, value, or membership is too large.
     pub fn queue(
         &self,
         applied: LogPos,
@@ -127,12 +125,12 @@ impl Tables {
         Ok(())
     }
 
-    /// Makes everything durable that was queued before this call, and returns the last entry that the
-    /// tables then contain. This call waits for entries that the log has but has not yet synced. Changes
-    /// stay queued if the log does not have their entries, or if the disk has no room for them.
+    /// Persists the queued changes once the log has synced their entries, and returns the last
+    /// durable position. Changes stay queued if their entries are not in the log or the disk is too
+    /// full.
     ///
     /// # Errors
-    /// When the store fails, also while this waits.
+    /// Fails if the store fails before or during the call.
     pub async fn sync(&self) -> Result<Option<LogPos>, StoreError> {
         let queued = self.0.state.backlog().last;
         let reaches = |end: Option<LogPos>, index| end.is_some_and(|end| end.index >= index);
@@ -142,21 +140,22 @@ impl Tables {
         self.ask(TableJob::Sync).await
     }
 
-    /// How much disk the next [`Self::sync`] needs.
+    /// Returns the disk space that the next [`Self::sync`] needs.
     pub fn queued_bytes(&self) -> u64 {
         self.0.state.backlog().ready.bytes
     }
 
-    /// Gives up a running compaction, and begins no further one. So a node can stop soon.
+    /// Cancels any running compaction and prevents new ones, so that the node can shut down
+    /// quickly.
     pub fn stop_compacting(&self) {
         self.0.state.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Calls `each` for every row in key order, and returns the metadata of the tables. Blocking.
-    /// Call this at the start, before any change is queued.
+    /// Visits every row in key order and returns the metadata. Call this at startup, before queuing
+    /// any changes. Blocking.
     ///
     /// # Errors
-    /// When a row is damaged, or `each` refuses a row and gives the reason. Both end the store.
+    /// Fails if a row is corrupt or `visit` returns an error. Both are fatal.
     #[allow(clippy::type_complexity)]
     pub fn load(
         &self,
@@ -174,12 +173,12 @@ impl Tables {
         Ok(rows.meta())
     }
 
-    /// Replaces all rows with those of a verified snapshot, which must be the newest one. The replacement
-    /// is durable when this returns. Until then, the caller must queue no change.
+    /// Durably replaces all rows with a verified snapshot, which must be the newest one. The caller
+    /// must not queue changes until this returns.
     ///
     /// # Errors
-    /// When the store fails; a row that cannot be read also ends it. A snapshot that is older than the
-    /// queued changes is refused, and nothing changes.
+    /// An I/O error or an unreadable row is fatal. A snapshot older than the queued changes is
+    /// rejected without effect.
     pub async fn replace(&self, snapshot: SnapshotFile) -> Result<(), StoreError> {
         {
             let (mut backlog, last) = (self.0.state.backlog(), snapshot.meta().last);
@@ -195,7 +194,7 @@ impl Tables {
             .map(drop)
     }
 
-    /// See [`super::Opened::shrink_tables`].
+    /// See [`super::OpenStore::shrink_tables`].
     pub(crate) fn rewrite_if_stuck(
         &self,
         all: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
@@ -216,7 +215,7 @@ impl Tables {
             .watched(rows.rewrite(&mem::take(&mut backlog.ready), all))
     }
 
-    /// Waits as long as the backlog meets the condition, and the log is open.
+    /// Waits until `condition` is false or the log is closed.
     async fn wait_while(&self, holds: impl Fn(&PendingChanges) -> bool) -> Result<(), StoreError> {
         let state = &self.0.state;
         let mut synced = state.log.synced.clone();
@@ -251,8 +250,8 @@ impl Tables {
     }
 }
 
-/// Calls `each` for every row in key order. Another thread reads the next rows meanwhile, because
-/// reading takes as long as the work of `each`.
+/// Visits every row in key order. A second thread reads ahead, because reading takes about as long
+/// as `visit`.
 fn read_ahead(
     stored: &Rows,
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
@@ -260,7 +259,7 @@ fn read_ahead(
     thread::scope(|scope| {
         let (rows, reading) = sync_channel(READ_BATCHES_MAX);
         let reader = scope.spawn(move || {
-            // A batch is one buffer, and the lengths of the keys and values in it.
+            // A batch consists of one buffer plus the lengths of its keys and values.
             let (mut bytes, mut lengths) = (Vec::new(), Vec::new());
             let send = |batch| rows.send(batch).map_err(|_| StoreError::Closed);
             stored.each_row(&mut |key, value| {
@@ -283,7 +282,7 @@ fn read_ahead(
                 each(key, value)
             })
         });
-        // After an error of `each`, the reader only reports that nobody listens.
+        // Prefer the visitor's error, because the reader then fails only with a closed channel.
         loaded.and(
             reader
                 .join()
@@ -295,7 +294,7 @@ fn read_ahead(
 impl Drop for TableParts {
     fn drop(&mut self) {
         self.state.is_stopping.store(true, Ordering::Relaxed);
-        // If the writer has already ended, there is nothing to close.
+        // Sending fails if the writer has already exited.
         let _ = self.jobs.send(TableJob::Close);
         self.thread.join();
     }

@@ -17,23 +17,26 @@ use super::runs;
 use std::io;
 use tokio::sync::watch;
 
-/// The file may have this share of its rows, and these bytes more. Together with the copy that a
-/// compaction makes, it then stays within three times the rows plus 32 MB.
+/// The file may grow to this percentage of the total row size, plus [`FILE_SLACK_BYTES`]. Even
+/// during compaction, disk usage then stays within three times the row size plus 32 MB.
 const FILE_PERCENT_MAX: u64 = 175;
 const FILE_GRANTED_BYTES: u64 = 24 << 20;
-/// A reader has a piece of each run in memory. At one run a minute, these are three days.
+/// Bounds memory usage, because a reader buffers one chunk per run. At one run per minute, this
+/// lasts three days.
 const RUNS_MAX: u32 = 4_096;
-/// The space that a copy of the tables must leave free for the log, bytes.
+/// The space that a copy of the tables must leave free for the log.
 const COPY_LEAVES_BYTES: u64 = 32 << 20;
-/// A copy looks at the free space after each such step, and gives up at half of that reserve.
+/// Compaction checks the free space at this interval, and aborts if less than half of its headroom
+/// remains.
 const COPY_STEP_BYTES: usize = 1 << 20;
-/// A run leaves as much space as it takes, within these limits. So revocations keep their room in the log.
+/// A run must leave as much space free as it uses, clamped to this range, so that revocations can
+/// still be logged.
 const RUN_LEAVES_BYTES: (u64, u64) = (RESERVED_BYTES, 64 << 20);
 
 pub(crate) struct Rows {
     db: Database,
     contents: Contents,
-    /// How much larger than its rows the last new file was. No compaction frees that.
+    /// The file's overhead right after it was last rewritten, which compaction can't reclaim.
     overhead_bytes: u64,
     durable: watch::Sender<Option<LogPos>>,
     health: Health,
@@ -58,22 +61,21 @@ impl Rows {
         Ok(rows)
     }
 
-    /// The last entry whose rows are durable.
+    /// Returns the last entry whose rows are durable.
     pub(crate) fn written(&self) -> Option<LogPos> {
         self.contents.end.last_applied
     }
 
-    /// Watches [`Self::written`].
+    /// Subscribes to [`Self::last_applied`].
     pub(crate) fn durable(&self) -> watch::Receiver<Option<LogPos>> {
         self.durable.subscribe()
     }
 
-    /// The last snapshot that replaced the rows.
     pub(crate) fn installed(&self) -> Option<LogPos> {
         self.contents.installed
     }
 
-    /// Whether a snapshot was replacing the rows when the process ended.
+    /// Returns whether the process exited while installing a snapshot.
     pub(crate) fn is_incomplete(&self) -> bool {
         self.contents.is_incomplete
     }
@@ -86,12 +88,12 @@ impl Rows {
         self.contents.end.clone()
     }
 
-    /// Calls `each` for every row in key order. The CRC of each row is checked.
+    /// Verifies and visits every row in key order.
     pub(super) fn each_row(&self, each: &mut EachRow<'_>) -> Result<(), StoreError> {
         runs::each_row(&self.db, self.contents.runs, &[], each)
     }
 
-    /// Whether the file would be too large for its rows after adding a run of `added` bytes.
+    /// Returns whether the file would need compaction after adding a run of `added_bytes`.
     pub(super) fn is_oversized(&self, rows_bytes: u64, added: u64) -> bool {
         let file = Stats::get(&self.health.stats().tables_bytes) + with_overhead(added);
         let max = (rows_bytes / 100 * FILE_PERCENT_MAX + FILE_GRANTED_BYTES)
@@ -107,7 +109,7 @@ impl Rows {
         self.has_room(with_overhead(bytes) + bytes.clamp(RUN_LEAVES_BYTES.0, RUN_LEAVES_BYTES.1))
     }
 
-    /// If the free space is unknown, the write itself shows whether there is room.
+    /// Assumes that there is enough space if it can't be measured.
     fn has_room(&self, bytes: u64) -> bool {
         !free_bytes(self.directory.path()).is_ok_and(|free| free < bytes)
     }
@@ -129,8 +131,8 @@ impl Rows {
         self.publish()
     }
 
-    /// Copies the rows with these changes into a new database. Ends with [`StoreError::Closed`] when
-    /// the copy is no longer wanted.
+    /// Merges the rows and `changes` into a new database. Aborts with [`StoreError::Closed`] if
+    /// `should_continue` returns false.
     pub(super) fn compacted(
         &self,
         changes: &Checkpoint,
@@ -162,8 +164,8 @@ impl Rows {
         })
     }
 
-    /// Replaces all rows with those of a snapshot. Without room for both, the old rows go first. If the
-    /// process ends then, the next start repeats the replacement.
+    /// Replaces all rows with a snapshot. If both don't fit on disk, the old rows are deleted
+    /// first, and after a crash the next startup repeats the installation.
     pub(crate) fn replace(&mut self, file: &SnapshotFile) -> Result<(), StoreError> {
         if !self.has_room_for_copy(file.len()) {
             self.switch_to(self.write_new(Contents::incomplete(), |_| Ok(()))?)?;
@@ -180,7 +182,7 @@ impl Rows {
         self.switch_to(new)
     }
 
-    /// Deletes all rows, and then writes these, which contain the changes.
+    /// Deletes all stored rows and then writes `rows`, which must already include `changes`.
     pub(super) fn rewrite(
         &mut self,
         changes: &Checkpoint,
@@ -213,7 +215,8 @@ impl Rows {
     ) -> Result<NewTables, StoreError> {
         let part = disk::part_of(&self.directory.tables());
         let written = self.db.create_another(&part).and_then(|db| {
-            // After damage, sled forgets the end of its file. The rest must not pass as a whole base.
+            // sled discards the end of a corrupt file. Mark the base as incomplete first, so that
+            // such a loss is detected.
             Contents::incomplete().write_base(&db)?;
             let (count, rows_bytes) = base::write(&db, self.directory.has_newest_format(), rows)?;
             contents.write_base(&db)?;
@@ -254,14 +257,14 @@ impl Rows {
     }
 }
 
-/// A complete and durable database, which is not in use yet.
+/// A complete, synced database that is not in use yet.
 pub(super) struct NewTables {
     db: Database,
     contents: Contents,
     rows_bytes: u64,
 }
 
-/// How much disk sled needs for rows of this size.
+/// Estimates the disk space that sled needs for `bytes` of rows.
 fn with_overhead(bytes: u64) -> u64 {
     bytes + bytes / 8
 }

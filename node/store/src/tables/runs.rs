@@ -1,9 +1,9 @@
-//! Runs: the changes of one checkpoint in key order. A later run takes precedence over an earlier one,
-//! and each of them over the base.
+//! A run contains one checkpoint's changes in key order. Later runs override earlier ones, and all
+//! runs override the base.
 //!
 //! A run is `[key length u16][value length u32][key][value]` for each change, terminated by the
 //! maximum key length. The maximum value length marks a deleted row. These bytes are stored in
-//! sealed pieces under `y` + run u32 + piece u32.
+//! checksummed chunks under `y` + run u32 + chunk u32.
 
 use super::super::database::Database;
 use super::super::error::StoreError;
@@ -17,12 +17,13 @@ use std::collections::BinaryHeap;
 const PIECE_BYTES: usize = 4_000;
 const END: u16 = u16::MAX;
 const REMOVED: u32 = u32::MAX;
-/// sled reuses the space of a page as soon as it has written that page to another place. A power cut
-/// can keep the overwritten space but lose the growth of the file, and with it the page's new place.
-/// sled then panics when it opens. So the unsynced part stays within half a segment of sled.
+/// sled reuses a page's space as soon as it has relocated the page. A power failure can persist the
+/// overwrite but lose the relocated copy at the end of the file, which makes sled panic on open. To
+/// prevent that, unsynced data is limited to half a sled segment.
 const UNSYNCED_BYTES_MAX: usize = 256 * 1024;
 
-/// Writes a run. It counts only when the metadata names it, so it may overwrite an unfinished one.
+/// Writes a run, overwriting any unfinished one. It takes effect only once the manifest includes
+/// it.
 pub(super) fn write(db: &Database, run: u32, changes: &[RowChange<'_>]) -> Result<(), StoreError> {
     let (mut filler, mut pieces) = (Filler::new(db, UNSYNCED_BYTES_MAX), 0);
     let mut put = |piece: &[u8]| {
@@ -48,8 +49,8 @@ pub(super) fn write(db: &Database, run: u32, changes: &[RowChange<'_>]) -> Resul
     filler.finish()
 }
 
-/// Calls `each` for every row in key order: those of the base, changed by the first `runs` runs and then
-/// by `newest`.
+/// Visits every row in key order, merging the base, the first `run_count` runs, and the `pending`
+/// changes.
 pub(super) fn each_row(
     db: &Database,
     runs: u32,
@@ -74,7 +75,8 @@ pub(super) fn each_row(
 
 type OwnedChange = (Vec<u8>, Option<Vec<u8>>);
 
-/// The next change of a run. The greatest head has the lowest key, and among equal keys the latest run.
+/// A run's next change, ordered so that a max-heap yields the lowest key first and breaks ties by
+/// the latest run.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct RunHead {
     key: Reverse<Vec<u8>>,
@@ -84,13 +86,14 @@ struct RunHead {
 
 struct MergedRuns<'a> {
     readers: Vec<RunReader<'a>>,
-    /// Counts as the run after those of the readers.
+    /// In-memory changes, treated as the latest run.
     newest: &'a [RowChange<'a>],
     heads: BinaryHeap<RunHead>,
 }
 
 impl MergedRuns<'_> {
-    /// Calls `each` for the changed rows up to a key, or for all. Returns whether that key has a change.
+    /// Visits the changed rows up to `upto`, or all of them for `None`. Returns whether the key
+    /// `upto` itself was changed.
     fn pass(&mut self, upto: Option<&[u8]>, each: &mut EachRow<'_>) -> Result<bool, StoreError> {
         let mut is_changed = false;
         while let Some(head) = self.take_if(|key| upto.is_none_or(|upto| key <= upto))? {
@@ -135,7 +138,7 @@ struct RunReader<'a> {
     run: u32,
     next_piece: u32,
     bytes: Vec<u8>,
-    /// How many of these bytes are used.
+    /// The read position in `buffer`.
     used: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The thread that writes the tables, behind the log. It decides between a run and a compaction.
+//! The background thread that checkpoints and compacts the tables.
 
 use super::super::entry::LogPos;
 use super::super::error::StoreError;
@@ -17,16 +17,14 @@ use tracing::{info, warn};
 
 const LOG_TARGET: &str = "curfew_consensus::store::tables::writer";
 
-/// How often the writer looks whether there is work.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// The longest time for which changes gather.
 const GATHER_MAX: Duration = Duration::from_secs(60);
-/// The pause after a compaction that was not possible.
 const COMPACTION_RETRY: Duration = Duration::from_secs(30);
-/// Changes are due when they need this part of the free space, so that a disk that fills has room for them.
+/// A checkpoint is forced once it needs a quarter of the free space, so that it is written while it
+/// still fits.
 const FREE_SPACE_PARTS: u64 = 4;
 
-/// Receives the position up to which the tables are durable.
+/// Reports the position up to which the tables are durable.
 pub(super) type OnDurable = oneshot::Sender<Result<Option<LogPos>, StoreError>>;
 
 /// A request to the writer.
@@ -36,15 +34,15 @@ pub(super) enum TableJob {
     Close,
 }
 
-/// What the handle of the tables and their writer share.
+/// State shared between the `Tables` handle and the writer thread.
 pub(super) struct TableState {
     pub(super) rows: Mutex<Rows>,
     pub(super) backlog: Mutex<PendingChanges>,
-    /// Signals that the writer has taken changes out of the backlog.
     pub(super) taken: Notify,
-    /// When this is set, a compaction ends early, and no further one begins.
+    /// Cancels any running compaction and prevents new ones.
     pub(super) is_stopping: AtomicBool,
-    /// The same while a snapshot waits to replace the rows. It is set under the lock of the backlog.
+    /// Cancels compaction while a snapshot is waiting to be installed. Set while holding the
+    /// backlog lock.
     pub(super) is_replacing: AtomicBool,
     pub(super) log: WatchedLog,
     pub(super) health: Health,
@@ -59,7 +57,7 @@ impl TableState {
         self.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The backlog, in which all changes are ready that the log has synced.
+    /// Locks the backlog and advances it to the log's synced position.
     pub(super) fn backlog(&self) -> MutexGuard<'_, PendingChanges> {
         let mut backlog = self.backlog.lock().unwrap_or_else(PoisonError::into_inner);
         let synced = *self.log.synced.borrow();
@@ -74,7 +72,7 @@ pub(super) struct TableWriter {
     state: Arc<TableState>,
     next_checkpoint: Deadline,
     next_compaction: Deadline,
-    /// Whether the last run that was due had no room.
+    /// Whether the last checkpoint was skipped for lack of space.
     lacks_room: bool,
 }
 
@@ -88,7 +86,7 @@ impl TableWriter {
         }
     }
 
-    /// Works until the store is closed.
+    /// Runs until the store is closed.
     pub(super) fn run(mut self, jobs: &Receiver<TableJob>) {
         let state = Arc::clone(&self.state);
         loop {
@@ -116,7 +114,7 @@ impl TableWriter {
         }
     }
 
-    /// Writes the backlog if that is asked for or due, or if the file is too large.
+    /// Writes the backlog if a checkpoint is requested or due, or if the file needs compaction.
     fn checkpoint(&mut self, rows: &mut Rows, is_asked: bool) -> Result<(), StoreError> {
         let (bytes, rows_bytes, is_long) = {
             let backlog = self.state.backlog();
@@ -176,8 +174,8 @@ impl TableWriter {
         has_room
     }
 
-    /// Returns whether it has succeeded. No acknowledged write depends on the copy, so its failure does not
-    /// end the store.
+    /// Compacts the tables and returns whether that succeeded. Failing to write the copy is not
+    /// fatal, because no acknowledged write depends on it.
     fn compact(&mut self, rows: &mut Rows) -> Result<bool, StoreError> {
         let changes = self.take_changes();
         let file_bytes = || Stats::get(&self.state.health.stats().tables_bytes);

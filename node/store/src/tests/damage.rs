@@ -1,4 +1,4 @@
-//! Tests of disks that lost data or returned wrong data.
+//! Tests for missing or corrupt data.
 
 use super::*;
 
@@ -6,7 +6,7 @@ fn entry_key(index: u64) -> Vec<u8> {
     [&b"e"[..], &index.to_be_bytes()].concat()
 }
 
-/// A closed store of format 3 with the entries 0 to 9, all of them committed. Each entry had its own sync.
+/// Creates a format 3 store with committed entries 0 to 9, each synced separately.
 fn lived() -> Home {
     let home = Home::of_format_3();
     let opened = home.open().unwrap();
@@ -35,7 +35,7 @@ fn snapshot_path(home: &Home, index: u64) -> std::path::PathBuf {
         .join(format!("snapshots/{index:020}.snap"))
 }
 
-/// Flips one bit in a row of a snapshot. The header and the trailer stay as they were.
+/// Flips one bit in a snapshot row, leaving the header and trailer intact.
 fn flip(home: &Home, index: u64) {
     let path = snapshot_path(home, index);
     let mut bytes = fs::read(&path).unwrap();
@@ -72,7 +72,7 @@ fn a_purged_log_begins_right_after_the_purge() {
     });
     meddle(&home, "log", |batch| {
         batch.seal(b"mpurged", &at(3).to_bytes());
-        // The purge was interrupted: 0 and 1 are still there.
+        // Simulate an interrupted purge that left entries 0 and 1 behind.
         (2..4).for_each(|index| batch.remove(&entry_key(index)));
     });
     let opened = home.open().unwrap();
@@ -100,7 +100,7 @@ fn a_flipped_bit_in_an_entry_is_damage() {
         refused.contains("entry 4 has a wrong checksum"),
         "{refused}"
     );
-    // A wrong length in front of the entry is detected too.
+    // A corrupt length prefix is also detected.
     let run = [&(len + 1).to_be_bytes()[..], &record].concat();
     meddle(&home, "log", |batch| batch.insert(&entry_key(4), &run));
     let refused = refusal(&home);
@@ -154,7 +154,7 @@ fn older_snapshot_replaces_a_damaged_one() {
         "a snapshot with a flipped bit was offered"
     );
     assert!(snapshot_path(&home, 5).with_extension("damaged").exists());
-    // Two snapshots are kept, and the damaged one does not count.
+    // The damaged snapshot doesn't count toward the retention limit of two.
     snapshot(&opened, 7);
     assert!(
         snapshot_path(&home, 3).exists(),

@@ -3,8 +3,8 @@
 use super::*;
 use std::path::Path;
 
-/// Leaves an unfinished page table, as a killed sled does: a copy of the last finished one, cut off
-/// after `len` bytes.
+/// Simulates a crash in sled by writing an unfinished copy of the latest page table, truncated to
+/// `len` bytes.
 fn leave_unfinished(database: &Path, len: usize) {
     let names = fs::read_dir(database)
         .unwrap()
@@ -26,8 +26,8 @@ fn leave_unfinished(database: &Path, len: usize) {
     .unwrap();
 }
 
-/// A closed store with the entries 0 to 9, a vote and a row, which was opened twice, so that sled
-/// has page tables.
+/// Creates a store with entries 0 to 9 and one row. It is opened twice so that sled writes page
+/// tables.
 fn lived() -> Home {
     let home = Home::new();
     drop(home.open().unwrap());

@@ -1,4 +1,4 @@
-//! A test of a process that is killed while it works.
+//! Tests that acknowledged writes survive when the process is killed.
 
 use super::*;
 use std::collections::BTreeMap;
@@ -8,15 +8,13 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::Receiver;
 
-/// The environment variable that names the data directory for the child.
+/// Passes the data directory to the child process.
 const DIR: &str = "CURFEW_TEST_KILLED_DIR";
-/// How many appends of the child may wait for their answer.
 const IN_FLIGHT: usize = 3;
 
-/// How many rows there are.
 const KEYS: u64 = 100;
 
-/// What the child has acknowledged on its standard output.
+/// The latest writes that the child has acknowledged on stdout.
 #[derive(Default, Debug)]
 struct Acknowledged {
     entry: Option<u64>,
@@ -25,7 +23,7 @@ struct Acknowledged {
 }
 
 impl Acknowledged {
-    /// Reads one line of the child's output. Returns false if the line is not an acknowledgement.
+    /// Records a line of the child's output, and returns whether it was an acknowledgment.
     fn hear(&mut self, line: &str) -> bool {
         let mut words = line
             .split(' ')
@@ -48,13 +46,13 @@ impl Acknowledged {
 }
 
 fn acknowledge(what: &str, number: u64) {
-    // Written at once, and not through the test harness, which would buffer it.
+    // Write directly to stdout, because the test harness would buffer the output.
     let _ = std::io::stdout()
         .lock()
         .write_all(format!("acknowledged {what} {number}\n").as_bytes());
 }
 
-/// The entry at an index. The payloads have many lengths, up to several pieces.
+/// Builds the entry for `index`. Payload sizes vary up to several chunks.
 pub(super) fn entry(index: u64) -> LogEntry {
     let payload = vec![index as u8; (index * 37 % 14_000) as usize];
     LogEntry {
@@ -63,7 +61,6 @@ pub(super) fn entry(index: u64) -> LogEntry {
     }
 }
 
-/// The row that an entry changes.
 pub(super) fn row_of(index: u64) -> Row {
     row(index % KEYS, Some(index.to_be_bytes().to_vec()))
 }
@@ -80,7 +77,7 @@ fn worker() -> Command {
     command
 }
 
-/// The test runs itself again in another process, which does this.
+/// The child process's main loop.
 fn work_until_killed(dir: PathBuf) {
     let settings = DataSettings {
         data_dir: dir,
@@ -90,7 +87,7 @@ fn work_until_killed(dir: PathBuf) {
     };
     let opened = Store::open(&settings, STORE).unwrap();
     let mut next = opened.log.state().last.map_or(0, |last| last.index + 1);
-    // Apply the entries again that the tables have missed.
+    // Replay the entries that are missing from the tables.
     let missed = load(&opened.tables)
         .1
         .last_applied
@@ -110,7 +107,7 @@ fn work_until_killed(dir: PathBuf) {
     }
 }
 
-/// Does one turn of work, from the entry `next` on. Returns the first entry of the next turn.
+/// Writes a batch of entries starting at `next_index`, and returns the index after it.
 fn work(
     opened: &Opened,
     next: u64,
@@ -124,7 +121,7 @@ fn work(
     let answer = move |result: Result<(), StoreError>| {
         result.unwrap();
         acknowledge("entry", end - 1);
-        // The receiver may be gone when the last appends are answered.
+        // The receiver may be dropped before the last appends complete.
         let _ = done.send(());
     };
     block_on(opened.log.append((next..end).map(entry).collect(), answer)).unwrap();
@@ -156,8 +153,7 @@ fn work(
     end
 }
 
-/// Reads the child's output until the child has acknowledged this many things. Then kills the child
-/// and reads the rest.
+/// Kills the child after `ack_count` acknowledgments, then reads its remaining output.
 fn kill_after(mut child: Child, acknowledgements: usize, known: &mut Acknowledged) {
     let mut heard = 0;
     for line in BufReader::new(child.stdout.take().unwrap()).lines() {

@@ -1,12 +1,12 @@
-//! Tests of work that waits for other work.
+//! Tests for concurrent appends, syncs, and purges.
 
 use super::*;
 use futures::FutureExt as _;
 use futures::pin_mut;
 use std::ops::Deref;
 
-/// Opens the gate at the end of a test, also of a failed one. A store that still waits at the gate
-/// would never be dropped.
+/// Opens the gate on drop, even if the test fails. Otherwise, dropping a store with a blocked sync
+/// would hang.
 struct GateGuard(Arc<SyncGate>);
 
 impl Deref for GateGuard {
@@ -109,7 +109,7 @@ fn table_sync_fails_when_the_log_fails() {
 fn a_purge_gives_way_to_appends() {
     let home = Home::of_format_3();
     let (opened, gate) = gated(&home);
-    // Entries of this length have a run each.
+    // Entries of this size are each stored in a separate run.
     let entries = |indexes| entries(indexes, 4_000);
     append(&opened, entries(0..1_500));
     block_on(opened.tables.write(at(1_499), None, Vec::new())).unwrap();
@@ -125,8 +125,8 @@ fn a_purge_gives_way_to_appends() {
         last += appended;
         gate.on_to_the_next();
         let before = purged();
-        // The round that waits holds `appended` entries. After it, the purge does one step, because
-        // further jobs already wait.
+        // The blocked batch has `batch_size` entries. Only one purge step follows it, because more
+        // jobs are already queued.
         queue(&opened, entries(last..last + 1));
         last += 1;
         gate.on_to_the_next();

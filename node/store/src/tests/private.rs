@@ -12,7 +12,7 @@ fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
 }
 
-/// A directory and all below it.
+/// Returns `path` and all of its descendants.
 fn all_below(path: &Path) -> Vec<PathBuf> {
     let mut paths = vec![path.to_owned()];
     if path.is_dir() {
@@ -34,7 +34,7 @@ fn open_to_others(path: &Path) -> Vec<(PathBuf, u32)> {
         .collect()
 }
 
-/// Uses every operation that creates a file.
+/// Runs every operation that creates a file.
 fn use_it(opened: &Opened, upto: u64) {
     append(opened, entries(upto - 10..upto, 10));
     block_on(opened.log.save_vote(Vote {
@@ -93,7 +93,7 @@ fn every_file_is_private_to_its_owner() {
     }
     assert_eq!(open_to_others(&dir), []);
     drop(opened);
-    // When sled opens again, it creates further files.
+    // sled creates more files when it is reopened.
     let opened = open(&home);
     assert_eq!(open_to_others(&dir), []);
     drop(opened);

@@ -17,7 +17,7 @@ fn format_of(home: &Home) -> String {
     header.lines().nth(1).unwrap().to_owned()
 }
 
-/// Lets the tables pass `upto`, and purges the log up to there.
+/// Syncs the tables and then purges the log, both up to `upto`.
 fn purge(opened: &Opened, upto: LogPos) {
     block_on(opened.tables.write(upto, None, Vec::new())).unwrap();
     block_on(opened.tables.sync()).unwrap();
@@ -30,8 +30,8 @@ fn until_purged(opened: &Opened, entries: u64) {
     }
 }
 
-/// A closed store with the entries 0 to 3, in two frames of one segment. Also returns the length of
-/// the first frame.
+/// Creates a store with entries 0 to 3 in two frames. Also returns the segment's path and the first
+/// frame's length.
 fn two_frames() -> (Home, PathBuf, usize) {
     let home = Home::new();
     let opened = home.open().unwrap();
@@ -48,7 +48,7 @@ fn g1_torn_last_frame_is_cut_off() {
     let (home, file, first_bytes) = two_frames();
     let whole = fs::read(&file).unwrap();
     for kept in (first_bytes..whole.len()).step_by(9) {
-        // A power cut keeps the beginning of the frame. The rest is missing, or is zeros.
+        // After a power failure, the end of the frame is either missing or zeroed.
         for len in [kept, whole.len()] {
             let mut torn = whole[..kept].to_vec();
             torn.resize(len, 0);
@@ -93,7 +93,7 @@ fn g1_lost_committed_entries_are_refused() {
     assert!(refused.contains("the directory is missing"), "{refused}");
 }
 
-/// An open store with three segments: the entries 0 to 4, 5 to 9, and 10 to 14.
+/// Opens a store with entries 0 to 14, five per segment.
 fn three_segments() -> (Home, Opened) {
     let home = Home::new();
     let opened = home.open().unwrap();
@@ -135,7 +135,7 @@ fn purge_deletes_segments_once_tables_have_them() {
     let opened = home.open().unwrap();
     let expected = [entries(9..15, 900_000), entries(15..16, 10)].concat();
     assert!(block_on(opened.log.read(0..99)).unwrap() == expected);
-    // The newest frame stays, also if all its entries are purged.
+    // The newest frame is retained even if all of its entries are purged.
     purge(&opened, at(15));
     until_purged(&opened, 10);
     drop(opened);
@@ -163,15 +163,15 @@ fn format_3_stays_until_it_is_upgraded() {
     until_purged(&opened, 10);
 }
 
-/// What a log is asked to do.
+/// An operation in a randomized log test.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Append(u64),
-    /// Removes this many of the last entries, and begins a new term.
+    /// Removes this many entries from the end and starts a new term.
     Truncate(usize),
-    /// Purges this many of the first entries.
+    /// Purges this many entries from the start.
     Purge(usize),
-    /// A snapshot replaces the log, and ends this far behind it.
+    /// Installs a snapshot that is this far ahead of the log.
     Install(u64),
     UpgradeFormat,
     Restart,
@@ -188,7 +188,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the log must hold.
+/// A reference model of the log.
 #[derive(Default)]
 struct ExpectedLog {
     entries: Vec<LogEntry>,
@@ -201,7 +201,7 @@ impl ExpectedLog {
         self.entries.last().map(|entry| entry.at).or(self.purged)
     }
 
-    /// The position `ahead` entries after the next one.
+    /// Returns the next entry's position, advanced by `offset`.
     fn next(&self, ahead: u64) -> LogPos {
         LogPos {
             term: self.term,
@@ -256,7 +256,7 @@ proptest! {
     #[test]
     fn log_holds_the_same_in_both_formats(steps in prop::collection::vec(step(), 1..40)) {
         let home = Home::of_format_3();
-        // Without entries in memory, each read goes to the disk.
+        // Disable the cache so that every read goes to disk.
         let settings = DataSettings { log_tail_entries: 0, ..home.settings() };
         let mut opened = Store::open(&settings, STORE).unwrap();
         let mut expected = ExpectedLog::default();

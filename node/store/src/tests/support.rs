@@ -37,12 +37,12 @@ pub(super) fn load(tables: &Tables) -> (Vec<(Vec<u8>, Vec<u8>)>, TablesMeta) {
     (rows, meta.unwrap())
 }
 
-/// The rows that the tables must have.
+/// A reference model of the tables.
 #[derive(Default, Clone)]
 pub(super) struct ExpectedRows(pub(super) BTreeMap<Vec<u8>, Vec<u8>>);
 
 impl ExpectedRows {
-    /// Makes the rows durable, as the changes of the next entry.
+    /// Durably writes `rows` as the next log entry's changes, and updates the model.
     pub(super) fn write(&mut self, opened: &Opened, rows: impl IntoIterator<Item = Row>) {
         let with_old_len = |row: Row| {
             let old = match &row.value {
@@ -69,7 +69,8 @@ impl ExpectedRows {
             .eq(&self.0)
     }
 
-    /// Tables that nothing has loaded are not compacted. This leaves 30 MB in their file, for 3 MB of rows.
+    /// Grows the file to 30 MB for 3 MB of rows. This works because tables aren't compacted until
+    /// they are loaded.
     pub(super) fn in_grown_file(opened: &Opened) -> Self {
         let mut expected = Self::default();
         (0..10).for_each(|round| expected.write(opened, filled(0..60, round, 50_000)));

@@ -1,4 +1,4 @@
-//! Tests of the runs and the compaction of the tables.
+//! Tests for table checkpoints and compaction.
 
 use super::*;
 use crate::row::stored_bytes;
@@ -20,7 +20,7 @@ impl ExpectedRows {
             .unwrap()
     }
 
-    /// Moves all rows into the base.
+    /// Installs a snapshot, which moves all rows into the base.
     fn install(&self, opened: &Opened) {
         block_on(opened.tables.replace(self.snapshot(opened))).unwrap();
     }
@@ -46,7 +46,7 @@ fn until_compacted(home: &Home) {
     }
 }
 
-/// The records of the closed tables whose keys begin with `prefix`.
+/// Reads the raw table records that start with `prefix`. The store must be closed.
 fn stored(home: &Home, prefix: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
     let dir = home.settings().data_dir.join("tables");
     let db = database::Database::open(&dir, 1 << 20, STORE, Arc::new(RealSync)).unwrap();
@@ -56,7 +56,8 @@ fn stored(home: &Home, prefix: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
         .collect()
 }
 
-/// Closes a store with 210 rows in its base, and one run that changes the first. Returns the base.
+/// Creates a store with 210 base rows and one run that changes the first two. Returns the base
+/// rows.
 fn base_and_run(home: &Home) -> ExpectedRows {
     let (opened, mut base) = (home.open().unwrap(), ExpectedRows::default());
     base.write(&opened, filled(0..210, 1, 140));
@@ -66,7 +67,7 @@ fn base_and_run(home: &Home) -> ExpectedRows {
     base
 }
 
-/// Takes the place of each sync, and gets the directory of the file.
+/// A syncer that calls a closure with the file's directory instead of syncing.
 struct OnSync<F>(F);
 
 impl<F: Fn(&Path) -> std::io::Result<()> + Send + Sync + 'static> Syncer for OnSync<F> {
@@ -110,7 +111,7 @@ fn run_encoding_is_stable() {
     assert_eq!(body_of(b"mruns"), runs.replace(' ', ""));
 }
 
-/// In each step, a tenth of the rows goes, a tenth comes, and half of them change.
+/// Each step deletes 10% of the rows, inserts 10%, and updates 50%.
 #[test]
 fn churn_does_not_grow_the_tables() {
     for len in [500, 5_000, 50_000] {
@@ -195,7 +196,7 @@ fn interrupted_swap_leaves_whole_tables() {
     }
 }
 
-/// A run counts neither without its record, nor after an earlier release has continued the base.
+/// A run is ignored if its metadata is missing or an older release has since modified the base.
 #[test]
 fn unfinished_or_outdated_run_is_overwritten() {
     let changes: [fn(&mut database::Batch); 2] = [
@@ -232,8 +233,8 @@ fn damaged_block_or_run_is_refused() {
     }
 }
 
-/// A kind, a first key, a number of rows, and the length of their values. Without a length, they are
-/// removed.
+/// Generates a key prefix, first key, row count, and value length. A length of `None` deletes the
+/// rows.
 fn burst() -> impl Strategy<Value = (u8, u64, u64, Option<usize>)> {
     let kind = prop::sample::select(vec![0, 5, 255]);
     let len = prop::sample::select(vec![

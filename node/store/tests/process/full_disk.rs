@@ -1,4 +1,4 @@
-//! Runs a store on a full disk. The test starts itself again in a new mount namespace, on a 48 MiB
+//! Runs a store on a full disk. The test re-executes itself in a new mount namespace with a 48 MiB
 //! tmpfs.
 
 use crate::support::{ExpectedRows, append, load, row};
@@ -10,10 +10,10 @@ use std::process::Command;
 use std::sync::mpsc::channel;
 use std::{env, fs};
 
-/// The environment variable that names the small disk for the process in the namespace.
+/// Passes the tmpfs mount point to the child process.
 const DISK: &str = "CURFEW_TEST_SMALL_DISK";
-/// The free space on the disk when a store is opened, in KiB: none, less than a page table, less
-/// than a segment of 512 KiB, a few segments.
+/// The amounts of free space to test: none, less than a page table, less than a 512 KiB segment,
+/// and a few segments.
 const LEFT_KIB: [u64; 12] = [0, 4, 8, 12, 40, 300, 500, 530, 600, 1_100, 1_700, 2_500];
 
 #[test]
@@ -36,12 +36,12 @@ fn full_disk_loses_nothing() {
         ])
         .env(DISK, disk.path());
     match command.output() {
-        // A name that matches no test would succeed too.
+        // Check that the test ran, because a filter that matches nothing also succeeds.
         Ok(output) if output.status.success() => {
             let said = String::from_utf8_lossy(&output.stdout);
             assert!(said.contains(" 1 passed;"), "{said}");
         }
-        // `unshare` exits with 1 where it may not create a namespace.
+        // `unshare` exits with status 1 if it isn't allowed to create a namespace.
         Ok(output) if matches!(output.status.code(), Some(1 | 77)) => {
             test_support::skip("this system allows no mount in a namespace");
         }
@@ -59,7 +59,7 @@ fn free_bytes(disk: &Path) -> u64 {
     stats.f_bavail * stats.f_frsize
 }
 
-/// Fills the disk with a file of another program, until only `left_kib` KiB are free.
+/// Allocates a file that leaves only `free_kib` KiB free.
 fn fill(disk: &Path, left_kib: u64) {
     let free = free_bytes(disk);
     let file = fs::File::create(disk.join("filler")).unwrap();
@@ -72,7 +72,8 @@ fn fill(disk: &Path, left_kib: u64) {
     .unwrap();
 }
 
-/// A checkpoint without room waits, and the next start shrinks the tables without a copy.
+/// Checks that a checkpoint is deferred on a full disk, and that the next startup shrinks the
+/// tables without copying them.
 fn grown_tables_shrink(disk: &Path) {
     let settings = DataSettings {
         data_dir: disk.join("grown"),
@@ -137,7 +138,7 @@ fn on_a_small_disk(disk: &Path) {
     }
 }
 
-/// Opens a store. Returns `None` if the disk is full; the error must say that.
+/// Opens a store, or returns `None` if the disk is full. Panics on any other error.
 fn open_or_full(settings: &DataSettings) -> Option<Opened> {
     match Store::open(settings, STORE) {
         Ok(opened) => Some(opened),
@@ -148,8 +149,8 @@ fn open_or_full(settings: &DataSettings) -> Option<Opened> {
     }
 }
 
-/// Appends entries from `next` on until the disk is full or enough are appended. Returns the end of
-/// the acknowledged entries.
+/// Appends up to 200 entries, stopping if the disk fills up. Returns the index after the last
+/// acknowledged entry.
 fn append_until_full(opened: &Opened, mut next: u64) -> u64 {
     for _ in 0..20 {
         let (reported, ending) = channel();
@@ -172,8 +173,8 @@ fn append_until_full(opened: &Opened, mut next: u64) -> u64 {
     next
 }
 
-/// Reads all entries, checks that none below `acknowledged` is missing, and purges them. Returns
-/// the end of the log.
+/// Checks that no entry below `acknowledged` is missing, then purges the log and returns its end
+/// index.
 fn assert_acknowledged(opened: &Opened, acknowledged: u64) -> u64 {
     let LogBounds { last_purged, last } = opened.log.state();
     let (first, end) = (

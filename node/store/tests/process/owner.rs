@@ -1,4 +1,4 @@
-//! The check that a data directory belongs to the current user.
+//! Tests the data directory's ownership check.
 
 use curfew_store::{OpenError, check_owner};
 

@@ -1,4 +1,4 @@
-//! The logins and logouts of the last hour.
+//! The report of logins and logouts in the last hour.
 
 use super::receipts;
 use crate::node::{KEY, start_in, start_with_default_timers};
@@ -94,7 +94,7 @@ fn visitors_are_counted_apart_from_users() {
     );
     assert_eq!([&last["active"], &last["visitors"]], [5, 3]);
 
-    // A first user who has logged out again has still arrived.
+    // The user's session is still counted after it is revoked.
     node.post("/v1/sessions/revoke", &json!({"user_id": "ann"}))
         .expect(200, "");
     assert_eq!(of_shop(), [4, 1]);

@@ -1,4 +1,4 @@
-//! API keys, from their creation to their end.
+//! The API key lifecycle, from creation to revocation.
 
 use crate::client::send;
 use crate::feed::Events;
@@ -23,7 +23,6 @@ fn opens(node: HttpNode, key: &str) -> bool {
     }
 }
 
-/// The key as the list shows it, if it is there.
 fn listed(node: HttpNode, id: &str) -> Option<Value> {
     let mut cursor = String::new();
     loop {
@@ -204,7 +203,6 @@ fn expired_key_says_so_and_cannot_be_rotated() {
     );
 }
 
-/// The scopes of the key that makes the requests.
 const OWN: &[&str] = &["admin:read", "admin:write", "sessions:read"];
 
 fn lacks(reply: HttpResponse, scope: &str) {
@@ -273,7 +271,7 @@ fn key_cannot_rotate_a_key_with_more_scopes() {
     let own = rotate(&caller).expect(200, "").text_of("/key");
     node.ask_as(&caller.key, "GET", KEYS, None)
         .expect(401, "api_key_invalid");
-    // A revocation is always allowed, also of a key with more scopes.
+    // Revocation is allowed even if the target key has more scopes.
     node.ask_as(&own, "DELETE", &stronger.path(), None)
         .expect(200, "");
     assert!(!opens(node, &stronger.key));

@@ -1,4 +1,4 @@
-//! Applications that an operator has added: their own sessions, users and audience.
+//! Isolation of sessions, users, and audiences between registered applications.
 
 use crate::node::{HttpNode, start_shared, start_with};
 use crate::redis::with_redis;
@@ -15,7 +15,7 @@ fn node() -> HttpNode {
     *NODE.get_or_init(|| start_shared("applications", with_redis))
 }
 
-/// The API key of an application.
+/// A client that uses an application's API key.
 struct App(HttpNode, String);
 
 impl App {
@@ -49,7 +49,8 @@ impl App {
             .text_of("/session/status")
     }
 
-    /// What the list of revocations says about a session.
+    /// Returns the scope, user, and reason of a session's revocation, as this application sees
+    /// them.
     fn heard(&self, session: &Value) -> Value {
         let list = self
             .get("/v1/revocations?limit=1000&consistency=strict")
@@ -323,7 +324,8 @@ fn application_is_removed_only_when_unused() {
 fn ended_login_counts_only_in_its_application() {
     let [mut shop, mut forum] =
         ["shop-6", "forum-6"].map(|name| node().redis_as(&App::named(name).1));
-    // Nothing says which framework wrote this value, so a read would let the user log in again.
+    // This value has no recognizable framework, so reading the key would allow the user to log in
+    // again.
     let value = json!({"_user_id": "u6"}).to_string();
     for (key, value) in [("sess:known-6", &login("u6")), ("unknown-6", &value)] {
         shop.call(&["SET", key, value]);

@@ -1,5 +1,4 @@
-//! The audit log over HTTP. Each test has its own node, because the log has the calls of all tests
-//! on a node.
+//! The audit log. Each test has its own node, so that the log contains only that test's requests.
 
 use crate::client::send;
 use crate::node::{HttpNode, KEY, start_in};
@@ -16,7 +15,6 @@ fn entries(reply: &HttpResponse) -> Vec<Value> {
     reply.body["entries"].as_array().expect("a list").clone()
 }
 
-/// The entry about the request with this id, as soon as it is there.
 fn entry(node: HttpNode, request_id: &str) -> Value {
     wait_until(request_id, || {
         entries(&log(node))
@@ -25,7 +23,7 @@ fn entry(node: HttpNode, request_id: &str) -> Value {
     })
 }
 
-/// Makes a change as an admin. This also writes everything that waits.
+/// Changes the policy, which also flushes pending audit entries, and returns the change's entry.
 fn change(node: HttpNode, request_id: &str) -> Value {
     let leeway = json!({"leeway_seconds": 4});
     node.ask_with(
@@ -38,7 +36,6 @@ fn change(node: HttpNode, request_id: &str) -> Value {
     entry(node, request_id)
 }
 
-/// Checks members of an entry.
 #[track_caller]
 fn assert_says(entry: &Value, expected: &Value) {
     for (name, value) in expected.as_object().expect("members") {
@@ -116,7 +113,7 @@ fn changes_revocations_and_refusals_are_recorded() {
         "user_id audit-1 (dry run)"
     );
 
-    // A credential in a wrong place.
+    // A credential in the path or the reason is redacted.
     let pasted = format!("/v1/sessions/{}", session.token);
     node.ask_with(
         "DELETE",
@@ -195,8 +192,8 @@ fn many_equal_refusals_become_one_entry() {
         .filter(|entry| entry["code"] == "api_key_missing")
         .filter_map(|entry| entry["count"].as_u64())
         .collect();
-    // The first of them may have been written alone, within a second. The others waited for the
-    // change.
+    // The first rejection may have been flushed separately, within a second. The policy change
+    // flushed the rest.
     assert!(
         refused.len() <= 2 && refused.iter().sum::<u64>() == REFUSALS,
         "{refused:?}"
@@ -294,7 +291,7 @@ fn audit_log_is_paged_and_limited() {
     assert_eq!(stopper.stop(), Ok(()));
 }
 
-/// A client that closes the connection ends the handling of its request, but not the change.
+/// Disconnecting cancels the handler, but not the write.
 #[test]
 fn revocation_of_a_client_that_leaves_is_recorded() {
     let (node, stopper) = start_in("http-audit-leaving");

@@ -1,4 +1,4 @@
-//! The route for backups. `tests/process/backup/mod.rs` restores them.
+//! The backup route. Restores are tested in `tests/process/backup/mod.rs`.
 
 use crate::node::{KEY, node};
 use serde_json::json;

@@ -7,7 +7,7 @@ use test_support::http::HttpResponse;
 use test_support::wait_until;
 
 const SESSION: &str = "/console/session";
-/// A browser adds this header to the requests of a page to its own origin.
+/// Browsers add this header to same-origin requests.
 const OWN: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
 
 fn sign_in(node: HttpNode, key: &str) -> HttpResponse {
@@ -21,7 +21,7 @@ fn sign_in(node: HttpNode, key: &str) -> HttpResponse {
     )
 }
 
-/// The cookie that a browser sends after this response.
+/// Extracts the cookie from a sign-in response.
 fn cookie(signed_in: &HttpResponse) -> String {
     let set = signed_in.header("set-cookie").expect("a cookie");
     assert!(
@@ -57,7 +57,7 @@ fn make_key(node: HttpNode, name: &str, scopes: &[&str]) -> (String, String) {
     (made.text_of("/api_key/id"), made.text_of("/key"))
 }
 
-/// The session of a console that was opened with this key: `root`, or the id of an API key.
+/// Returns the ID of the console session for `key`, which is `root` or an API key ID.
 fn session_of(node: HttpNode, key: &str) -> String {
     let found = node
         .get(&format!("/v1/users/console:{key}/sessions"))
@@ -235,8 +235,8 @@ fn applications_cannot_use_or_make_a_console() {
     )
     .expect(401, "session_not_found");
 
-    // An application starts a session of the same user, and gives the console's session another
-    // token.
+    // Try to obtain a console token by creating a session for the same user, and by rotating the
+    // console session's token.
     let user = format!("console:{id}");
     let made = node
         .post("/v1/sessions", &json!({"user_id": user}))
@@ -317,7 +317,7 @@ fn audit_log_leaves_out_the_consoles_reads() {
     }
     node.ask_as(&key, "POST", "/admin/v1/search", Some(&search))
         .expect(200, "");
-    // A change also writes all calls that wait.
+    // A write also flushes pending audit entries.
     ask(node, &cookie, "DELETE", SESSION, None).expect(200, "");
     let log = || node.get("/admin/v1/audit?key_name=night").expect(200, "");
     wait_until("the sign-out is recorded", || log().text.contains("DELETE"));

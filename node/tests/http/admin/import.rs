@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 const PATH: &str = "/admin/v1/sessions/import";
 
-/// What connect-redis stores for a user of Passport.
+/// Builds the value that connect-redis stores for a Passport user.
 fn express(user: &str, basket: u32) -> String {
     let cookie = json!({"originalMaxAge": 3_600_000, "httpOnly": true, "path": "/"});
     format!(r#"{{"cookie":{cookie},"passport":{{"user":"{user}"}},"basket":{basket}}}"#)
@@ -21,7 +21,7 @@ fn item(key: &str, value: &str) -> Value {
     json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value), "ttl_ms": 3_600_000})
 }
 
-/// Returns the results for these items and the position in the response.
+/// Imports `sessions` and returns their results and the log position.
 fn import(
     node: &HttpNode,
     application: &str,
@@ -92,12 +92,13 @@ fn revoked_user_does_not_come_back_by_an_import() {
     let late = "sess:import-late-2-0123456789";
     assert_eq!(import(Some(&before), late).0, json!(["revoked"]));
     assert!(!is_active(&node, late));
-    // A login after the revocation is welcome.
+    // A session that was read after the revocation is imported.
     let (_, now) = import(None, "sess:import-late-1-0123456789");
     assert_eq!(import(Some(&now), late).0, json!(["stored"]));
 }
 
-/// The old store is a Redis listener of another cluster, which also shows the way back.
+/// The source is another cluster's Redis listener, which also shows that sessions can be migrated
+/// out of Curfew.
 #[test]
 fn command_imports_from_a_redis() {
     let (old, _running) = start_with("import-old", with_redis);

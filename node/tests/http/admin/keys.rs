@@ -1,5 +1,4 @@
-//! The signing keys over HTTP: how operators list, rotate and withdraw them, and what clients
-//! notice.
+//! Listing, rotating, and withdrawing signing keys, and the effects on clients.
 
 use crate::client::send;
 use crate::feed::Events;
@@ -16,7 +15,7 @@ fn kid_of(jwt: &str) -> String {
     header["kid"].as_str().expect("a kid").to_owned()
 }
 
-/// The `kid` and the state of each key.
+/// Returns each key's `kid` and state.
 fn states(reply: &HttpResponse) -> Vec<(String, String)> {
     let keys = reply.body["keys"].as_array().expect("keys").iter();
     keys.map(|key| {
@@ -124,13 +123,13 @@ fn unforced_rotation_waits_for_the_lead_time() {
             && old["max_jwt_ttl_seconds"] == 300,
         "{old}"
     );
-    // A client that fetches the keys as soon as it hears of the change gets the new ones.
+    // The new keys are already published when the event arrives.
     events.next_named("keys");
     let (now_published, new_tag) = jwks(node);
     assert_eq!(now_published, [signer.clone(), next.clone(), newest]);
     assert_ne!(tag, new_tag);
 
-    // The old JWT is still valid. Its exchange gives a JWT of the new signer.
+    // The old JWT is still valid, and is exchanged for one signed with the new key.
     let exchanged = node
         .authenticate(&json!({"session_jwt": session.jwt}))
         .expect(200, "");
@@ -151,7 +150,7 @@ fn unforced_rotation_waits_for_the_lead_time() {
 fn withdrawn_key_is_refused_but_its_sessions_continue() {
     let (node, _stopper) = start_in("http-keys-withdraw");
     let session = node.start("keys-2");
-    // The node remembers that this JWT was valid.
+    // Populate the node's cache with this JWT.
     node.authenticate(&json!({"session_jwt": session.jwt}))
         .expect(200, "");
     let signer = kid_of(&session.jwt);
@@ -170,7 +169,7 @@ fn withdrawn_key_is_refused_but_its_sessions_continue() {
         ),
         (signer.clone(), next.clone())
     );
-    // One log entry makes two events: a change of the keys, and the revocation of the key.
+    // One log entry produces two events: the keyring change and the key's revocation.
     events.next_named("keys");
     let reported = events.next_named("revocation");
     let revocation = &reported.data["revocations"][0];
@@ -208,7 +207,7 @@ fn withdrawn_key_is_refused_but_its_sessions_continue() {
     node.authenticate(&json!({"session_jwt": goes_on.text_of("/session_jwt")}))
         .expect(200, "");
 
-    // A second withdrawal changes nothing. An unknown key is reported.
+    // A second withdrawal is a no-op, but an unknown key is an error.
     let again = node
         .ask("POST", &format!("/admin/v1/keys/{signer}/withdraw"), None)
         .expect(200, "");
@@ -236,8 +235,7 @@ fn withdrawn_key_is_refused_but_its_sessions_continue() {
     assert_ne!(key_in(&replaced, "next"), other);
 }
 
-/// Another node may know the key, so the node first catches up with the cluster. Then it refuses
-/// the JWT.
+/// The node catches up before rejecting the JWT, in case the key is new.
 #[test]
 fn jwt_of_an_unknown_key_is_invalid() {
     let node = node();
@@ -299,7 +297,7 @@ fn next_rotation_follows_the_policy() {
     let served_at = moment(&keys["keys"][0]["signs_from"]).plus_ms(3 * 86_400_000);
     assert_eq!(moment(&keys["next_rotation_at"]), served_at);
 
-    // A key of another algorithm signs as soon as it may.
+    // After an algorithm change, rotation happens as soon as the next key is eligible.
     change(json!({"jwt_alg": "EdDSA"}));
     let keys = node.get("/admin/v1/keys").body;
     let mut all = keys["keys"].as_array().expect("a list").iter();

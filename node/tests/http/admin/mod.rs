@@ -1,4 +1,4 @@
-//! The routes for operators.
+//! Tests for the admin routes.
 
 mod activity;
 mod api_keys;

@@ -200,7 +200,7 @@ fn saved_policy_is_restored_in_one_step() {
     let saved = node.get("/admin/v1/policy").expect(200, "").body["policy"].clone();
     let other = json!({"leeway_seconds": 1, "jwt_alg": "EdDSA", "issuer": "https://other.example", "jwt_typ": "JWT", "audit_entries_max": 5_000});
 
-    // A request with a wrong value or another version changes nothing.
+    // A request with an invalid value or the wrong version changes nothing.
     let mut wrong = other.clone();
     wrong["audit_entries_max"] = json!(1_000_001);
     put(&[], &wrong).expect(400, "invalid_field");
@@ -333,7 +333,7 @@ fn policy_decides_whether_expired_jwts_are_exchanged() {
     set(&node, &json!({"refresh_by_expired_jwt": "within"}));
     exchange().expect(200, "");
 
-    // A JWT that got a longer life from an earlier policy stays valid.
+    // A long-lived JWT issued under an earlier policy stays valid.
     set(&node, &json!({"jwt_ttl_seconds": 3600}));
     let long = node.start("exchange-2");
     assert_eq!(life(&long.jwt), 3_600);
@@ -463,7 +463,6 @@ fn caps_and_factors_follow_the_policy() {
     assert_eq!(stopper.stop(), Ok(()));
 }
 
-/// The life of a JWT, in seconds.
 fn life(jwt: &str) -> u64 {
     let claims = claims(jwt);
     claims["exp"].as_u64().expect("exp") - claims["iat"].as_u64().expect("iat")

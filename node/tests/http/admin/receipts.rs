@@ -26,7 +26,7 @@ fn revoke(node: HttpNode, key: &str, mut body: Value) -> HttpResponse {
     .expect(200, "")
 }
 
-/// The node writes a receipt after its response, and a slow disk delays that.
+/// Waits for the receipt, which is written after the response, and fetches it with `key`.
 pub(crate) fn receipt(node: HttpNode, key: &str, revoked: &HttpResponse) -> HttpResponse {
     let path = format!("/admin/v1/receipts/{}", revoked.text_of("/receipt"));
     wait_until("the receipt is kept", || node.get(&path).status == 200);
@@ -121,7 +121,7 @@ fn wide_revocations_have_receipts_too() {
 #[test]
 fn closed_stream_still_leaves_a_receipt() {
     let (node, _stopper) = start_with_default_timers("http-receipt-closed");
-    // The confirmation waits for the lease of this verifier.
+    // This verifier never acknowledges, so the confirmation waits for its lease to expire.
     let _silent = Events::open(node, "?ack=1&stale=ask", "");
     let session = node.start("ann");
     let body = json!({"user_id": "ann", "confirm": "everywhere"}).to_string();

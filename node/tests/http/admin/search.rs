@@ -1,4 +1,4 @@
-//! The search for users and addresses, and the lists of their sessions.
+//! Searching for users and IP addresses, and listing their sessions.
 
 use crate::node::{HttpNode, node};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ fn search(node: HttpNode, body: &Value) -> Value {
     node.post("/admin/v1/search", body).expect(200, "").body
 }
 
-/// One member of each entry of a list.
+/// Extracts the field `name` from each entry in `list`.
 fn each(list: &Value, name: &str) -> Value {
     list.as_array()
         .expect("a list")
@@ -20,7 +20,7 @@ fn each(list: &Value, name: &str) -> Value {
         .collect()
 }
 
-/// The ids on all pages of a list.
+/// Collects the session IDs from all pages.
 fn listed(node: HttpNode, query: &str) -> Vec<String> {
     let (mut ids, mut cursor) = (Vec::new(), String::new());
     loop {
@@ -131,7 +131,7 @@ fn address_leads_to_its_sessions() {
 #[test]
 fn long_lists_have_each_session_once() {
     let node = node();
-    // More sessions than one slice of a list or of a scan has.
+    // Create more sessions than a list or scan processes in one batch.
     let mut sessions = concurrently(520, |_| node.start("many-1"));
     // Positions differ only in their log index, so the shorter one is earlier.
     sessions.sort_by_key(|session| (session.position.len(), session.position.clone()));
@@ -181,7 +181,7 @@ fn bound_key_cannot_search() {
         let body = json!({"name": "search bound", "scopes": scopes, "own_sessions": true});
         node.post("/admin/v1/api-keys", &body)
     };
-    // The routes of operators rely on this: they show the sessions of all applications.
+    // Admin routes rely on this check, because they expose the sessions of all applications.
     make(json!(["admin:read", "sessions:read"])).expect(400, "invalid_field");
     let key = make(json!(["sessions:read"]))
         .expect(201, "")

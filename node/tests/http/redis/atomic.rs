@@ -11,7 +11,7 @@ fn clients<const N: usize>() -> [RedisClient; N] {
     [(); N].map(|()| node().redis_as(KEY))
 }
 
-/// Sends each client its command before any answer is read.
+/// Sends a command on every client before reading any reply.
 fn race<const N: usize>(clients: &mut [RedisClient; N], commands: [&[&str]; N]) -> [String; N] {
     for (client, words) in clients.iter_mut().zip(commands) {
         client.send_raw(&encode(words));

@@ -50,7 +50,7 @@ fn no_revocation_ends_a_plain_value() {
         ("KEYS *acc:*", "*2\r\n"),
         ("DBSIZE", ":2"),
     ]);
-    // Another application has its own value under the same plain key.
+    // Each application has a separate namespace for non-session keys.
     let mut other = Shop::with_plain("accounts-2", &["acc:*"]);
     other.expect(&[
         (&format!("GET {account}"), NIL),
@@ -167,7 +167,7 @@ fn new_patterns_move_what_is_stored() {
         ("TTL m:none", ":-1"),
     ]);
 
-    // A late save under a plain key must not become a login again.
+    // A late save to a non-session key must not be converted back into a login.
     assert_eq!(shop.redis.call(&["SET", "m:bob", bob]), OK);
     shop.set_fields(&plain(&[]));
     shop.expect(&[

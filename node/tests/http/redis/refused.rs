@@ -1,4 +1,4 @@
-//! How operators are informed of rejected commands, revived logins, and fields that match nothing.
+//! Findings about rejected commands, restored logins, and fields that match nothing.
 
 use super::stored::{NIL, OK, Shop, node};
 use crate::redis::new_key;

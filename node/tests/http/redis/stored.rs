@@ -34,7 +34,7 @@ impl Shop {
         Self { name, key, redis }
     }
 
-    /// Stores a session of Express with these members, and returns its key.
+    /// Stores an Express session with `fields` and returns its key.
     pub(super) fn store(&mut self, members: &Value) -> String {
         let key = new_key();
         assert_eq!(
@@ -78,10 +78,9 @@ impl Shop {
         self.report()["warnings"].to_string().contains(text)
     }
 
-    /// Returns the findings with this name that `curfew doctor` gets with the application's key.
+    /// Returns the application's findings called `name`.
     ///
-    /// When another test changes its fields, the node reindexes all sessions. Responses during a
-    /// reindex indicate this and are ignored.
+    /// Retries during a reindex, which any test can trigger by changing its fields.
     pub(super) fn findings(&self, name: &str) -> Vec<String> {
         let mut checkup = Value::Null;
         wait_until("the findings are final", || {
@@ -95,7 +94,7 @@ impl Shop {
             .collect()
     }
 
-    /// Sends commands, and compares each answer with the beginning that it must have.
+    /// Runs each command and asserts that its reply starts with the expected prefix.
     #[track_caller]
     pub(super) fn expect(&mut self, steps: &[(&str, &str)]) {
         for (command, start) in steps {

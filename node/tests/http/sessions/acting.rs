@@ -12,7 +12,7 @@ fn start(node: HttpNode, user: &str, actor: &Value) -> HttpResponse {
     node.post("/v1/sessions", &json!({"user_id": user, "actor": actor}))
 }
 
-/// A session in which the holder of `staff` acts as a user.
+/// Creates a session in which `staff` impersonates `user`.
 fn acting(node: HttpNode, user: &str, staff: &HttpSession) -> HttpResponse {
     let actor = json!({"session_token": staff.token, "reason": "ticket 4711"});
     start(node, user, &actor).expect(201, "")

@@ -1,11 +1,10 @@
-//! Repeated requests with the same credential. The node repeats its last response only if nothing
-//! has changed.
+//! The node may reuse a cached `authenticate` response only if nothing has changed.
 
 use crate::node::{HttpNode, node, start_in};
 use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 
-/// Presents the credential three times. The responses are the same.
+/// Authenticates three times and asserts that the responses are identical.
 fn repeated(node: HttpNode, credential: &Value) -> HttpResponse {
     let replies = [0; 3].map(|_| node.authenticate(credential).expect(200, ""));
     assert!(
@@ -50,7 +49,7 @@ fn repeated_response_follows_every_change_of_the_session() {
         )
         .expect(401, "session_not_found");
 
-        // The revocation of a user changes no record of a session at first.
+        // Revoking a user doesn't immediately modify the session's record.
         node.post("/v1/sessions/revoke", &json!({"user_id": "again-1"}))
             .expect(200, "");
         node.authenticate(&credential)

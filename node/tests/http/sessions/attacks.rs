@@ -194,7 +194,7 @@ fn no_malformed_token_is_looked_up() {
             "a credential was repeated"
         );
     }
-    // An application could have chosen these, but has not.
+    // These are well-formed custom tokens, so they are looked up.
     for token in [body.to_owned(), format!("CFT_{body}")] {
         node.authenticate(&json!({"session_token": token}))
             .expect(401, "session_not_found");

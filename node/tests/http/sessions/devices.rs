@@ -7,7 +7,6 @@ use test_support::wait_until;
 
 const CHROME: &str = "Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/131.0.0.0 Safari/537.36";
 
-/// The devices that a session sees.
 fn devices(node: HttpNode, session: &HttpSession) -> Vec<Value> {
     let reply = node
         .ask_as(&session.token, "GET", "/v1/devices", None)
@@ -22,7 +21,7 @@ fn ids(devices: &[Value]) -> Vec<&str> {
     ids.map(|id| id.expect("an id")).collect()
 }
 
-/// Ends devices, and returns how many.
+/// Revokes devices and returns the number revoked.
 fn end(node: HttpNode, by: &HttpSession, body: &Value) -> u64 {
     let reply = node.ask_as(&by.token, "POST", "/v1/devices/end", Some(body));
     reply.expect(200, "").body["revoked"]
@@ -138,7 +137,7 @@ fn every_other_credential_is_refused_clearly() {
     }
 }
 
-/// An API key with `own_sessions` must not reach more sessions by the tokens of its users.
+/// An `own_sessions` key must not gain access to other applications through its users' tokens.
 #[test]
 fn devices_are_those_of_one_application() {
     let node = node();

@@ -1,4 +1,4 @@
-//! Invalid input: every limit, every malformed body, and what the response says about it.
+//! Request validation: size limits, malformed bodies, and the resulting errors.
 
 use crate::client::send;
 use crate::node::{KEY, node};
@@ -232,7 +232,7 @@ fn every_limit_of_a_start_is_enforced() {
         &of("claims", json!({"sub": "somebody else"})),
     )
     .expect(400, "invalid_field");
-    // Each member is within its limit, but together they are too large.
+    // Each field is within its limit, but their combined size is not.
     let all = json!({"user_id": "u".repeat(255), "claims": {"a": "x".repeat(4_088)}, "audience": vec!["a".repeat(255); 16]});
     assert!(
         node.post("/v1/sessions", &all)

@@ -1,4 +1,4 @@
-//! Writes of every kind that are repeated with the same `Idempotency-Key`.
+//! Retries every kind of write with the same `Idempotency-Key`.
 
 use crate::client::send;
 use crate::node::{HttpNode, node, start_in};
@@ -14,8 +14,8 @@ impl HttpNode {
     }
 }
 
-/// Checks that the second response replays the first. `same` lists the fields that must be equal.
-/// The other fields reflect the current state, so the caller checks them.
+/// Asserts that `retry` is a replay of `first`. Only `stable_fields` are compared, because other
+/// fields reflect the current state.
 #[track_caller]
 fn told_again(first: &HttpResponse, again: &HttpResponse, same: &[&str]) {
     assert_eq!(
@@ -300,7 +300,7 @@ fn keyed_writes_are_counted_and_hide_their_key() {
             .expect(201, "");
         assert!(!reply.text.contains("a-key-of-keyed-9"));
     }
-    // All nodes of this process write to the same gauges, each when its metrics are read.
+    // Retry, because all nodes in this process share these gauges and overwrite them when scraped.
     wait_until("the write is counted, and its repetition", || {
         let metrics = node.get("/metrics").expect(200, "").text;
         let value = |name: &str| {
@@ -348,7 +348,8 @@ fn repeated_creation_returns_the_same_api_key() {
     );
 
     let target = format!("/admin/v1/api-keys/{}", first.text_of("/api_key/id"));
-    // The node records the use in the background, which must not happen between the two rotations.
+    // `last_used_at` is updated in the background. Wait for it, so that it can't change between the
+    // two rotations.
     wait_until("the key's use is recorded", || {
         let shown = node.ask("GET", &target, None).expect(200, "");
         shown.body["api_key"]["last_used_at"].is_string()

@@ -181,7 +181,7 @@ fn only_the_older_sessions_of_a_user_end() {
         node.start("life-older"),
         node.start("life-other"),
     );
-    // Sessions that started in the same millisecond do not differ in age.
+    // Repeat until a session starts in a later millisecond.
     let young = loop {
         let session = node.start("life-older");
         if started_at(&session.id) > started_at(&excepted.id) {
@@ -225,7 +225,7 @@ fn unknown_session_is_reported_as_not_found() {
     }
     node.get("/v1/sessions/ses_AAAAAAAAAAAAAAAAAAAAAA")
         .expect(404, "session_not_found");
-    // A malformed id gets the same response as an unknown id.
+    // A malformed ID gets the same response as an unknown ID.
     for none in [
         "ses_x",
         "x",
@@ -448,8 +448,8 @@ fn expired_session_stays_expired() {
     );
 }
 
-/// Uses a session with the shortest idle timeout. It must not end before the `idle_expires_at` of
-/// its last response.
+/// Even with the shortest idle timeout, a session must not expire before the last `idle_expires_at`
+/// that was returned.
 #[test]
 fn session_stays_active_until_its_last_idle_expiry() {
     let node = node();
@@ -457,8 +457,8 @@ fn session_stays_active_until_its_last_idle_expiry() {
         let text = response.text_of(&format!("/session/{name}"));
         text.parse::<jiff::Timestamp>().expect("a timestamp")
     };
-    // If a busy machine stalls this test for the whole idle timeout, the session rightly expires.
-    // The assertions hold for that session too, and the next one gets a longer timeout.
+    // On a busy machine, the test may stall long enough for the session to expire. The assertions
+    // still hold, and the next attempt uses a longer timeout.
     let mut idle_seconds = 0;
     wait_until("a session outlives three idle timeouts", || {
         idle_seconds += 1;

@@ -1,4 +1,4 @@
-//! The routes for sessions.
+//! Tests for the session routes.
 
 mod acting;
 mod again;

@@ -1,5 +1,4 @@
-//! API keys that may act only on sessions of their own application, and the revocation of
-//! everything that a leaked key has started.
+//! API keys restricted with `own_sessions`, and revoking all sessions that a leaked key created.
 
 use crate::client::send;
 use crate::node::{HttpNode, NewApiKey, node};

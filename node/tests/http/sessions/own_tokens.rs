@@ -1,4 +1,4 @@
-//! Session tokens that the application has chosen, and the cookies of web frameworks.
+//! Custom session tokens and web framework cookies.
 
 use crate::client::send;
 use crate::node::{HttpNode, KEY, node};

@@ -113,7 +113,7 @@ fn data_ends_with_its_session() {
         node.ask_as(&bound, method, &path, None)
             .expect(404, "session_not_found");
     }
-    // One cutoff ends all sessions of the user, before their records say so.
+    // A user cutoff takes effect before the session records are updated.
     node.post("/v1/sessions/revoke", &json!({"user_id": "data-4"}))
         .expect(200, "");
     get(node, &session.id).expect(404, "data_not_found");

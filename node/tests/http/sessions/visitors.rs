@@ -21,7 +21,7 @@ fn visitor_has_a_session_but_no_jwt() {
         started.text_of("/session_token"),
     );
     let by_token = json!({"session_token": token});
-    // The second response is a kept one.
+    // The second response comes from the cache.
     for _ in 0..2 {
         let good = node.authenticate(&by_token).expect(200, "");
         assert_eq!(good.body["session"], started.body["session"]);
@@ -85,7 +85,7 @@ fn login_ends_the_visitor_and_keeps_the_data() {
         (json!("AA=="), Value::Null)
     );
 
-    // The application may keep its token at the login.
+    // An application can keep using the same custom token after login.
     let own = "visitor-2.k7Qm2xZp9LwR4tYv8BnC";
     node.post(
         "/v1/sessions",

@@ -1,4 +1,4 @@
-//! API keys in the simple model: a single list that every query searches linearly.
+//! The reference model of API keys: a single list that every query searches linearly.
 
 use curfew_model::command::{CreateApiKey, NoteApiKeys, Outcome, Refusal, RotateApiKey};
 use curfew_model::domain::{
@@ -9,7 +9,7 @@ use curfew_state::{API_KEY_NOTE_INTERVAL_MS, EXPIRED_API_KEY_LIFE_MS};
 #[derive(Default)]
 pub(super) struct ApiKeys {
     pub(super) root: Option<SecretHash>,
-    /// In the order of their creation.
+    /// In creation order.
     pub(super) keys: Vec<ApiKey>,
 }
 

@@ -1,5 +1,5 @@
-//! Generates the commands that the recipes in `log.rs` omit or rarely get accepted. Each is built
-//! from the current state, so that it is usually accepted. Encrypted values are placeholders.
+//! Generates the commands that `log.rs` omits or rarely gets accepted. Each is built from the
+//! current state, so that it is usually accepted. Encrypted values are placeholders.
 
 use super::keys::key;
 use curfew_model::codec::{LAST_UNRECORDED_LEVEL, NEWEST_LEVEL};
@@ -10,9 +10,8 @@ use proptest::prelude::{Strategy, prop};
 use std::cell::Cell;
 use std::sync::Arc;
 
-/// Lists every variant of `Command`, so that a new variant doesn't compile until it is listed. The
-/// recipes in `log.rs` generate the first group. [`Generator`] generates the second group, with the
-/// given weights.
+/// Lists every `Command` variant, so that a new variant doesn't compile until it is listed.
+/// `log.rs` generates the first group, and [`Generator`] the second, with the given weights.
 macro_rules! commands {
     (recipes: $($recipe:ident),+; generator: $($kind:ident $weight:literal),+;) => {
         #[derive(Clone, Copy, Debug)]
@@ -66,8 +65,8 @@ impl<'a> Generator<'a> {
         Self { state, now, rng }
     }
 
-    /// Returns a command of this kind, after any commands that prepare for it. Returns `None` if
-    /// the state contains nothing for the command to act on.
+    /// Returns a command of this kind, preceded by any setup commands, or `None` if the state has
+    /// nothing for it to act on.
     pub(super) fn commands(&self, kind: Kind) -> Option<Vec<Command>> {
         let state = self.state;
         let expected_version = self.sometimes_stale(state.policy_in_force().version);
@@ -535,7 +534,7 @@ impl Generator<'_> {
         })
     }
 
-    /// Logs in more sessions than one entry can revoke, and logs them out. This makes the log
+    /// Creates more sessions than one entry can revoke, then logs them all out. This makes the log
     /// several times longer, so it has the lowest weight.
     fn large_logout(&self) -> Option<Vec<Command>> {
         let has_capacity = self.state.policy().sessions_max > 2 * LISTED_MAX as u64;
@@ -759,7 +758,7 @@ impl Generator<'_> {
 
 /// Random values. Names and keys come from small sets, so that commands collide.
 impl Generator<'_> {
-    /// Uses SplitMix64.
+    /// Returns a random number in `0..limit`, using SplitMix64.
     fn below(&self, limit: u64) -> u64 {
         let mut bits = self.rng.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.rng.set(bits);
@@ -838,7 +837,7 @@ impl Generator<'_> {
         }
     }
 
-    /// The shorter values are valid counters.
+    /// Returns random digits. The shorter values also parse as counters.
     fn blob(&self) -> Blob {
         let text = self
             .below(1_000)

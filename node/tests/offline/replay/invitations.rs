@@ -1,10 +1,10 @@
-//! Invitations in the simple model: a single list that every query searches linearly.
+//! The reference model of invitations: a single list that every query searches linearly.
 
 use curfew_model::command::{CreateInvitation, Outcome, Refusal, SWEEP_ENTRY_MAX, UseInvitation};
 use curfew_model::domain::{Invitation, InvitationId, LogIndex, Timestamp};
 use curfew_state::EXPIRED_INVITATION_LIFE_MS;
 
-/// In the order of their creation.
+/// All invitations, in creation order.
 #[derive(Default)]
 pub(super) struct Invitations(pub(super) Vec<Invitation>);
 

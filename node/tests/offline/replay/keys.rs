@@ -1,4 +1,4 @@
-//! The keyring in the simple model. Each key has its own history, from which its state follows.
+//! The reference model of the keyring, which derives each key's state from its history.
 
 use curfew_model::command::{
     Outcome, Refusal, RewrapSigningKeys, RotateSigningKey, WithdrawSigningKey,
@@ -8,7 +8,7 @@ use curfew_model::domain::{
 };
 use curfew_state::KEYS_ENDED_MAX;
 
-/// A key as a node proposes it. The state fills in the times when it applies the command.
+/// Builds a key for a proposal. The state machine fills in the timestamps.
 pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     SigningKeyRecord {
         kid: kid.to_owned(),
@@ -29,7 +29,6 @@ pub(super) fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     }
 }
 
-/// A signer and the next key.
 pub(super) fn first_keyring() -> Keyring {
     Keyring {
         generation: 1,
@@ -40,22 +39,19 @@ pub(super) fn first_keyring() -> Keyring {
     }
 }
 
-/// What has happened to a key, in this order.
 #[derive(Clone, Debug, Default)]
 struct KeyHistory {
     kid: String,
     made: Timestamp,
     signs: Option<Timestamp>,
     ceased: Option<Timestamp>,
-    /// The longest life of its JWTs, seconds.
     life: u64,
-    /// When the last of them has expired, and when it can no longer be exchanged.
+    /// When the key's last JWT expires, and when that JWT can no longer be exchanged.
     expired: Option<(Timestamp, Timestamp)>,
     withdrawn: bool,
-    /// The secret that wrapped the key last; `None` for the secret with which it was made.
+    /// The ID of the most recent wrapping secret, if the key was rewrapped.
     rewrapped: Option<[u8; 8]>,
-    /// What the last retirement found: 0 nothing, 1 that the key's JWTs have expired, 2 that they
-    /// cannot be exchanged either.
+    /// 0 initially, 1 once the key's JWTs have expired, and 2 once they can no longer be exchanged.
     retirement: u8,
 }
 
@@ -74,7 +70,6 @@ impl KeyHistory {
         matches!(self.name(), "withdrawn" | "retired")
     }
 
-    /// What a retirement at `now` should find.
     fn due(&self, now: Timestamp) -> u8 {
         let Some((expired, useless)) = self.expired.filter(|_| !self.withdrawn) else {
             return self.retirement;
@@ -114,13 +109,13 @@ impl ModelKeyring {
         };
     }
 
-    /// The policy sets the life of JWTs to `life` seconds. For the signer, the longest life counts.
+    /// Updates the signing key's maximum JWT TTL after a policy change.
     pub(super) fn live_longer(&mut self, life: u64) {
         let signer = self.named("signing").expect("there always is a signer");
         signer.life = signer.life.max(life);
     }
 
-    /// The longest life of a JWT whose key is published.
+    /// Returns the longest JWT TTL among the published keys.
     pub(super) fn longest_life(&self) -> u64 {
         self.scenarios
             .iter()
@@ -151,9 +146,8 @@ impl ModelKeyring {
             return Outcome::Refused(Refusal::NextKeyTooYoung(from));
         }
         let signer = self.named("signing").expect("there always is a signer");
-        // The last JWT has expired after the staleness, its life, the leeway and ten seconds
-        // between clocks. It can be exchanged for one more hour, the minimum, which holds in all
-        // these logs.
+        // The last JWT expires after the staleness bound, its TTL, the leeway, and 10 seconds of
+        // clock skew. These logs always use the minimum exchange window of one hour.
         let (stale_ms, leeway) = (in_force.max_staleness_ms(now), in_force.leeway_seconds(now));
         let expired = now.plus_ms(stale_ms + 1000 * (signer.life + leeway) + 10_000);
         (signer.ceased, signer.expired) = (Some(now), Some((expired, expired.plus_ms(3_600_000))));
@@ -257,7 +251,6 @@ impl ModelKeyring {
         self.scenarios.iter_mut().find(|it| it.name() == name)
     }
 
-    /// Checks that the keyring has the state that follows from each key's history.
     pub(super) fn compare(&self, keyring: &Keyring) {
         assert_eq!(keyring.generation, self.generation);
         let theirs: Vec<_> = keyring

@@ -1,5 +1,5 @@
-//! Logs for the replay tests. They have few users, ids and tokens, so that commands collide, and
-//! timestamps that no correct clock would give.
+//! Generates logs for the replay tests. Users, IDs, and tokens come from small sets so that
+//! commands collide, and timestamps jump erratically.
 
 pub(crate) use super::commands::user_id;
 use super::commands::{Generator, Kind, kinds};
@@ -23,16 +23,15 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use std::sync::Arc;
 
-/// One log entry. Without a request, it is a blank entry of Raft.
+/// A log entry. `request` is `None` for a blank Raft entry.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplayEntry {
     pub(crate) index: LogIndex,
-    /// The leader's timestamp, which may be earlier than that of an earlier entry.
+    /// The leader's timestamp, which is not necessarily monotonic.
     pub(crate) at: Timestamp,
     pub(crate) request: Option<Request>,
 }
 
-/// Applies one entry and returns the result.
 pub(crate) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_state::Applied> {
     match &entry.request {
         Some(request) => Some(state.apply(entry.index, entry.at, request.clone())),
@@ -43,7 +42,7 @@ pub(crate) fn apply(state: &mut State, entry: &ReplayEntry) -> Option<curfew_sta
     }
 }
 
-/// The state after all these entries.
+/// Applies the entries to an empty state.
 pub(crate) fn replay(entries: &[ReplayEntry]) -> State {
     let mut state = State::default();
     for entry in entries {
@@ -52,9 +51,9 @@ pub(crate) fn replay(entries: &[ReplayEntry]) -> State {
     state
 }
 
-/// Logs that can contain every command, with fewer than `max` steps after the first command. Most
-/// steps are one entry, but a rare provider logout takes about 250. The format level is raised
-/// before any entry that requires it, and `RecoverClock` sets cluster time back.
+/// Generates logs that can contain any command, with fewer than `max` steps after `Init`. Most
+/// steps are one entry, but a rare provider logout takes about 250. The format level is raised as
+/// needed, and `RecoverClock` sets cluster time back.
 pub(crate) fn logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
     let levels = prop_oneof![
         Just(1),
@@ -81,8 +80,8 @@ pub(crate) fn logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
     })
 }
 
-/// Logs of the commands that the simple model covers, with fewer than `max` entries after the first
-/// command.
+/// Generates logs of the commands that the reference model covers, with fewer than `max` entries
+/// after `Init`.
 pub(crate) fn modeled_logs(max: usize) -> impl Strategy<Value = Vec<ReplayEntry>> {
     (policies(), vec((stamps(), recipes()), 1..max))
         .prop_map(|(policy, steps)| Scribe::new(policy, 1).write_all(steps))
@@ -115,7 +114,7 @@ fn policies() -> impl Strategy<Value = Policy> {
     )
 }
 
-/// Policies with smaller and larger values of the settings on which nodes and verifiers rely.
+/// Generates policies that also vary the timing settings that nodes and verifiers rely on.
 fn changed_policies() -> impl Strategy<Value = Policy> {
     let caps = prop_oneof![Just(600_000u64), 1_000u64..600_000];
     (policies(), 10u64..40, 0u64..30, 500u64..5_000, caps).prop_map(
@@ -129,7 +128,7 @@ fn changed_policies() -> impl Strategy<Value = Policy> {
     )
 }
 
-/// How far the leader's timestamp is from the time of the state, in milliseconds.
+/// Generates the leader's clock offset from cluster time, in milliseconds.
 fn stamps() -> impl Strategy<Value = i64> {
     prop_oneof![
         6 => Just(1i64),
@@ -142,7 +141,7 @@ fn stamps() -> impl Strategy<Value = i64> {
     ]
 }
 
-/// The kind of the next command. The scribe fills in what it finds in the state.
+/// A template for the next command. [`LogBuilder`] fills in the details from the state.
 #[derive(Clone, Debug)]
 enum Recipe {
     Blank,
@@ -152,7 +151,7 @@ enum Recipe {
         token: u8,
         ttl_ms: Option<u64>,
         idle_ms: Option<u64>,
-        /// The session whose user acts as this one.
+        /// Selects the impersonator's session.
         actor: Option<Index>,
     },
     Patch {
@@ -173,7 +172,7 @@ enum Recipe {
         ahead_ms: u64,
         max: usize,
     },
-    /// The same deadlines as in the last `Expire`. They may have moved since.
+    /// Repeats the last `Expire`, whose deadlines may be outdated by now.
     ExpireAgain,
     RevokeOne {
         pick: Index,
@@ -208,7 +207,6 @@ enum Recipe {
     RotateSigningKey {
         stale: bool,
         force: bool,
-        /// The new key has the `kid` of an existing key.
         twice: bool,
     },
     WithdrawSigningKey {
@@ -218,27 +216,23 @@ enum Recipe {
     RetireSigningKeys,
     RewrapSigningKeys {
         stale: bool,
-        /// One `kid` does not exist.
         unknown: bool,
         secret: u8,
     },
-    /// Few ids, names and hashes, so that they collide.
     ApiKey {
         verb: ApiKeyVerb,
         id: u8,
         hash: u8,
         ms: u64,
     },
-    /// Few names, so that they collide.
     Accepting {
         key: u8,
         seconds: u64,
     },
-    /// The same request as before, with the same id.
+    /// Resends an earlier request with the same command ID.
     Again {
         pick: Index,
     },
-    /// Few ids, so that they collide.
     Invitation {
         verb: InvitationVerb,
         id: u8,
@@ -250,8 +244,8 @@ enum Recipe {
         policy: Box<Policy>,
         stale: bool,
     },
-    /// An earlier command with a new id and an idempotency key, as a client repeats it through
-    /// another node.
+    /// Resends an earlier command with a new ID and an idempotency key, like a client retrying
+    /// through another node.
     Keyed {
         pick: Index,
         scope: u8,
@@ -282,12 +276,10 @@ enum InvitationVerb {
     Revoke,
 }
 
-/// How many different idempotency keys there are.
 pub(crate) const SCOPES: u8 = 8;
 
-/// An idempotency key and a body hash. Both have few possible values so that they collide. The hash
-/// is independent of the command, so a retry often carries a different command from the first
-/// write.
+/// Builds an idempotency key and body hash. The hash is independent of the command, so a retry
+/// often carries a different command from the first write.
 pub(crate) fn name(scope: u8, body: u8, secret: u64) -> Idempotency {
     let sealed = SealedSecret {
         secret_id: [1; 8],
@@ -353,8 +345,7 @@ fn invitation_verbs() -> impl Strategy<Value = InvitationVerb> {
     prop_oneof![3 => Just(InvitationVerb::Create), 3 => Just(InvitationVerb::Use), 1 => Just(InvitationVerb::Revoke)]
 }
 
-/// Writes a log, and applies each entry at once. So it can make commands that fit the state, as the
-/// nodes of a cluster do.
+/// Builds a log, applying each entry immediately so that later commands can depend on the state.
 struct Scribe {
     state: State,
     entries: Vec<ReplayEntry>,
@@ -454,7 +445,7 @@ impl Scribe {
         self.raise_level_for(at, &command);
         let index = self.state.last_applied();
         let has_sequence_id = has_sequence_id && self.state.has_level(SEQUENCE_IDS_LEVEL);
-        // The only effect of a note is the record of its idempotency key.
+        // A `Note` has no effect other than recording its idempotency key.
         let is_note = matches!(command, Command::Note(_));
         let request = Request {
             id: CommandId(u128::from(index).to_be_bytes()),
@@ -507,8 +498,7 @@ impl Scribe {
         self.entries.push(entry);
     }
 
-    /// A session that was started earlier, if there is one. The state may have forgotten it.
-    /// The session of a user who is to act as another: mostly one that is active, sometimes any.
+    /// Picks an impersonator's session. It is usually active, but may have ended or been deleted.
     fn own_session(&self, pick: &Index) -> Option<SessionId> {
         let (state, now) = (&self.state, self.state.last_at());
         let sessions = (1..=state.last_applied()).filter_map(|rev| state.session_by_rev(rev));
@@ -845,7 +835,7 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
     Start {
         session_id: SessionId([id; 16]),
         token: TokenHash([token; 32]),
-        // The last one is a visitor who has not logged in.
+        // User 3 represents an anonymous session.
         user_id: (user < 3).then(|| user_id(user)),
         client_id: "shop".to_owned(),
         ttl_ms,

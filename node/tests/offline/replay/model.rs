@@ -1,5 +1,5 @@
-//! A simple model of the state, to compare with. Every revocation searches all sessions. There are
-//! no indexes, and nothing is stored twice.
+//! A naive reference model of the state machine. It has no indexes, so every revocation scans all
+//! sessions.
 
 use super::api_keys::ApiKeys;
 use super::invitations::Invitations;
@@ -18,15 +18,14 @@ use curfew_state::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A session in the model.
 #[derive(Clone)]
 pub(super) struct ModelSession {
-    /// The record. Its `ended` is empty until the ending is written.
+    /// The stored record. `record.ended` is `None` until the session is finalized.
     pub(super) record: Session,
-    /// How the session ended before its deadline, from the entry that ended it.
+    /// Set as soon as the session is revoked or evicted.
     end: Option<Ending>,
-    /// Set while `FinalizeEndings` must still write the ending: the index of the wide revocation
-    /// that covers the session.
+    /// The index of the bulk revocation that covers this session, until `FinalizeEndings` processes
+    /// it.
     waits_for: Option<LogIndex>,
 }
 
@@ -65,16 +64,15 @@ pub(super) struct Model {
     policy: Option<PolicyInForce>,
     pub(super) now: Timestamp,
     pub(super) sessions: BTreeMap<LogIndex, ModelSession>,
-    /// The results of commands. They are never forgotten.
+    /// Outcomes by command ID, for deduplication. Never pruned.
     answers: BTreeMap<CommandId, ExpectedOutcome>,
     pub(super) keys: ModelKeyring,
     pub(super) api_keys: ApiKeys,
     pub(super) invitations: Invitations,
-    /// For each API key by its name: for how many seconds its verifiers accept while stale.
+    /// How many seconds stale verifiers keep accepting JWTs, by API key name.
     pub(super) accepting: BTreeMap<String, u64>,
-    /// The last write that was done with each idempotency key. It is never forgotten.
+    /// The last write for each idempotency key. Never pruned.
     keyed: BTreeMap<[u8; 32], RecordedWrite>,
-    /// Whether the cluster has the newest format level.
     is_newest: bool,
 }
 
@@ -83,7 +81,7 @@ struct RecordedWrite {
     body: [u8; 32],
     at: Timestamp,
     first: Replayed,
-    /// The outcome of the first write, if the model has one. Of a session only its `rev` is used.
+    /// The original outcome, if modeled. For a session, only `rev` is used.
     outcome: Option<Outcome>,
 }
 
@@ -93,7 +91,7 @@ enum ExpectedOutcome {
 }
 
 impl Model {
-    /// The expected outcome; `None` if the model has none.
+    /// Applies a request and returns the expected outcome, or `None` if it is not modeled.
     pub(super) fn apply(
         &mut self,
         index: LogIndex,
@@ -168,7 +166,7 @@ impl Model {
         })
     }
 
-    /// The index of the write whose result a repetition with this idempotency key gets.
+    /// Returns the log index of the write that a retry with this key would replay.
     pub(super) fn first_of(&self, name: &Idempotency) -> Option<LogIndex> {
         let retention_ms = self
             .policy()
@@ -355,8 +353,7 @@ impl Model {
         Outcome::Done(())
     }
 
-    /// The policy in force, with the bounds of earlier policies that still apply. Those have their
-    /// own tests; here they only must count.
+    /// Returns the active policy, including the bounds of earlier policies that still apply.
     fn in_force(&self) -> PolicyInForce {
         self.policy.clone().expect("the cluster has formed")
     }
@@ -372,7 +369,7 @@ impl Model {
             .map(|it| it.record.rev)
     }
 
-    /// The active sessions of a user, oldest first.
+    /// Returns a user's active sessions, oldest first.
     pub(super) fn active_of(&self, user_id: &str) -> Vec<LogIndex> {
         let of_user = self
             .sessions
@@ -480,7 +477,7 @@ impl Model {
         Ok(Outcome::Session(Arc::new(record)))
     }
 
-    /// Only a user who has logged in can act as another.
+    /// Only a logged-in user can impersonate another user.
     fn actor(&self, index: LogIndex, start: &Start) -> Result<Option<Actor>, Refusal> {
         let Some(asked) = &start.actor else {
             return Ok(None);
@@ -497,7 +494,7 @@ impl Model {
         }
     }
 
-    /// Ends the sessions whose actor's own session has ended.
+    /// Revokes the sessions whose impersonator's session has ended.
     fn end_acting(&mut self, index: LogIndex) {
         let ended: Vec<LogIndex> = self
             .sessions
@@ -574,7 +571,7 @@ impl Model {
         }
     }
 
-    /// An anonymous session's record is deleted when it expires.
+    /// Expired anonymous sessions leave no tombstone.
     fn forget_expired_visitors(&mut self) {
         self.sessions.retain(|_, it| {
             let ending = it.record.ended.as_ref();
@@ -619,8 +616,7 @@ impl Model {
         if record.version != patch.expected_version {
             return Err(Refusal::VersionConflict(record.version));
         }
-        // If there is no place for one more factor, the earliest one of the same method is
-        // replaced.
+        // At the factor limit, replace the oldest factor with the same method.
         let mut replaced = None;
         if let Some(factor) = patch
             .add_factor
@@ -669,7 +665,7 @@ impl Model {
         });
         let record = &mut self.sessions.get_mut(&rev).expect("it is active").record;
         let last = self.now.plus_ms(match record.user_id {
-            // A JWT that was made a moment ago may live this long.
+            // The session must outlive any JWT that was just issued.
             Some(_) => cap.max(longest_jwt_ms),
             None => policy.visitor_ttl_ms,
         });
@@ -727,7 +723,7 @@ impl Model {
             .map(|it| it.record.version)
     }
 
-    /// The sessions that a revocation would end.
+    /// Returns the active sessions that match `selector`.
     pub(super) fn revocable(&self, selector: &Selector) -> Vec<LogIndex> {
         let chosen = |it: &&ModelSession| match selector {
             Selector::SessionId(id) => it.record.id == *id,
@@ -759,7 +755,7 @@ impl Model {
             let actor = known.record.actor.as_ref().map(|actor| actor.rev);
             if matches!(selector, Selector::Listed(_)) && actor.is_some_and(|it| revs.contains(&it))
             {
-                // It ends with the actor's own session.
+                // This session is revoked along with the impersonator's session.
                 continue;
             }
             known.end = Some(ending.clone());
@@ -770,7 +766,7 @@ impl Model {
         }
         let is_wide = matches!(selector, Selector::User(_) | Selector::IssuedBefore(_));
         if is_wide && !revs.is_empty() {
-            // `FinalizeEndings` also writes the endings of the expired sessions that it finds.
+            // `FinalizeEndings` also finalizes any expired sessions in the revocation's scope.
             let now = self.now;
             let within = |it: &&mut ModelSession| match selector {
                 Selector::IssuedBefore(moment) => it.record.started_at < *moment,

@@ -1,4 +1,4 @@
-//! Restores from the archive that a running node has written.
+//! Tests restoring from a node's continuous archive.
 
 use super::destination::{Destination, cluster_id, files, new_key, revoke};
 use crate::node::{ApiClient, CommandExt as _, OperatedNode, curfew, text};
@@ -97,7 +97,7 @@ fn restore_refuses_a_gap_and_the_node_repairs_it() {
     destination.wait_for(&old, 0);
     assert!(old.node.terminate().success());
 
-    // The full backup can replace a damaged base.
+    // Restore falls back to the full backup if the archive's base is corrupt.
     files(&archive, "base")
         .iter()
         .for_each(|base| fs::write(base, "CURF").unwrap());
@@ -158,7 +158,7 @@ fn g5_shortened_and_flushed_sessions_stay_ended() {
     let backup = destination.back_up(&old);
     assert_eq!(ask(&format!("EXPIRE {shortened} 3000")), ":1");
     assert_eq!(ask(&format!("PEXPIRE {expired} 1")), ":1");
-    // With this API key, it ends only the sessions without a user.
+    // With this API key, `FLUSHDB` removes only anonymous sessions.
     assert_eq!(ask("FLUSHDB"), "+OK");
     destination.wait_for(&old, 2);
     drop(old);

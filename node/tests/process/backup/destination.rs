@@ -1,4 +1,4 @@
-//! A backup directory, and the nodes and commands that use it.
+//! A test fixture for a backup directory and the nodes that write to it.
 
 use crate::node::{ApiClient, OperatedNode, TestFolders, run_curfew, text};
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ impl Destination {
         file
     }
 
-    /// Waits until all of the node's writes are archived, and checks how many sessions would stay.
+    /// Waits until all writes are archived, then asserts how many sessions a restore would keep.
     pub(super) fn wait_for(&self, node: &OperatedNode, sessions: u64) {
         let (id, written) = (
             cluster_id(node),
@@ -79,7 +79,7 @@ impl Destination {
         );
     }
 
-    /// Runs `curfew backup VERB DESTINATION` with the first cluster's secret.
+    /// Runs a `curfew backup` subcommand on the destination with the first cluster's secret.
     #[track_caller]
     pub(super) fn manage(&self, verb: &str, more: &[&str], succeeds: bool) -> String {
         let secret = self.home.path("old/cluster.secret");
@@ -93,7 +93,7 @@ impl Destination {
         run_curfew(&[&args, more].concat(), succeeds)
     }
 
-    /// Restores one backup with the later revocations.
+    /// Restores a single backup file and applies the later revocations.
     #[track_caller]
     pub(super) fn restore_file(&self, name: &str, file: &Path) -> String {
         let data_dir = self
@@ -128,7 +128,7 @@ impl Destination {
         output
     }
 
-    /// The reply without its line break.
+    /// Runs a Redis command and returns the trimmed reply.
     pub(super) fn ask_redis(&self, key: &str, command: &str) -> String {
         RedisClient::log_in(self.redis, key)
             .say(command)

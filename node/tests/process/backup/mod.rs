@@ -1,5 +1,4 @@
-//! Backups by the built program: one that is made while the node serves, and the cluster that is
-//! restored from it.
+//! End-to-end tests of backup and restore.
 
 mod archive;
 mod destination;
@@ -17,8 +16,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use test_support::{ServeProcess, wait_until};
 
-/// Made by `curfew backup` of this data format, from the data directory `released/format-3`.
-/// Encrypted with the cluster secret of that directory.
+/// A backup of the `released/format-3` data directory, encrypted with its cluster secret.
 const RELEASED: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/tests/released/format-1.backup"
@@ -29,8 +27,7 @@ const RELEASED_SECRET: &str = concat!(
 );
 const RELEASED_ROOT_KEY: &str = include_str!("../../released/format-3/root.key");
 const RELEASED_SECRET_ID: &str = "d0cbda2ce2afab9e";
-/// The content of this backup: the tokens of an active session and of a revoked session, and the
-/// API key that started both.
+/// Credentials in [`RELEASED_BACKUP`].
 const ANNA: &str = "cft_V8DHICoe403Ike_j6TX4vpWS7SsD3m-AW7v4umFAVck";
 const BEN: &str = "cft_ciKTYVR_PcDO_-I1uUQYLmcYsAhRNIk4VTbUoi_8UZM";
 const SHOP: &str = "cfk_ruEnppRzvvTr3KypmoRmp3W0OUYiQWkyEpkCGShDH_Y";
@@ -126,8 +123,8 @@ fn restored_cluster_accepts_no_old_credential() {
         .split_whitespace()
         .find(|word| word.starts_with("cfk_"))
         .expect("the new API key");
-    // The root key has started the sessions. Another application learns nothing about them by
-    // introspection.
+    // Include the root key, which created the sessions, because introspection hides them from other
+    // applications anyway.
     for caller in [
         ApiClient::new(node.api, &root.key),
         ApiClient::new(node.api, shop),
@@ -168,7 +165,6 @@ fn restored_cluster_accepts_no_old_credential() {
     assert!(node.terminate().success());
 }
 
-/// When the node last made a backup, according to its metrics.
 fn last_backup(node: &ServeProcess) -> f64 {
     ApiClient::admin(node)
         .metric("curfew_backup_last_success_timestamp_seconds")
@@ -189,10 +185,10 @@ fn backup_counts_when_its_caller_has_stored_it() {
         root.post("/admin/v1/backup/stored", &json!({ "position": position }))
             .status
     };
-    // This caller cannot store the backup, so it never reports the backup as stored.
+    // This client opts in to confirming the backup, but never sends a valid confirmation.
     assert!(send(&[("Curfew-Backup-Counts", "when-stored")]));
     assert_eq!((stored("00000001.1"), last_backup(&node)), (400, 0.0));
-    // This caller does not know the header.
+    // Without the header, the backup is recorded immediately.
     assert!(!send(&[]));
     assert!(last_backup(&node) > 0.0);
 }
@@ -223,7 +219,7 @@ fn released_backup_is_restored_with_its_sessions() {
         "the API key is in the backup"
     );
     node.wait_for_stderr("audit: the cluster was restored with its sessions");
-    // Otherwise the next start would log the line again.
+    // The marker must be deleted, or the next startup would log the message again.
     wait_until("the node deletes the note", || {
         !data_dir.join("restored.json").exists()
     });

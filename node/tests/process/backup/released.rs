@@ -1,4 +1,4 @@
-//! Restores the samples of each backup format.
+//! Tests restoring backups written by earlier releases.
 
 use super::destination::{Destination, files, new_key};
 use crate::node::{ApiClient, run_curfew, text};
@@ -10,7 +10,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-/// Copies a sample destination, and returns it with the credentials that it was written with.
+/// Copies a sample backup destination and returns it with its credentials.
 fn copy_sample(name: &str) -> (Destination, Value) {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
@@ -105,7 +105,7 @@ fn incomplete_revocation_log_is_refused() {
     assert_refused("has no intact backup");
 }
 
-/// Copies an export, as a program would write it that knows early ends, or does not.
+/// Copies an export, simulating a release with or without the `early_ends` field.
 fn copy_export(from: &Path, to: &Path, has_early_ends: bool) {
     let file = BufReader::new(fs::File::open(from).expect("the export"));
     let mut lines = ExportLines::begin(file).expect("an export");

@@ -1,5 +1,5 @@
-//! Backups in S3-compatible storage, against a server on this machine: `moto_server`, from the
-//! Python package `moto[server]`. Without it, the tests that need it are skipped.
+//! Tests S3 backups against a local `moto_server` (Python package `moto[server]`). The tests are
+//! skipped if it is not installed.
 
 use crate::node::{ApiClient, CommandExt as _, TestFolders, curfew, serve, text};
 use curfew_server::bucket::{Bucket, S3Address, S3Settings};
@@ -13,10 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use test_support::http::HttpConnection;
 use test_support::{Process, ServeProcess, clean_command, free_address, wait_until};
 
-/// More than one part of an upload.
+/// Large enough to require a multipart upload.
 const LARGE_BYTES: usize = 20 << 20;
 
-/// A server with the bucket `backups`, killed when it is dropped.
+/// A fake S3 server with a `backups` bucket. The process is killed on drop.
 struct Storage {
     _process: Process,
     address: SocketAddr,
@@ -66,7 +66,7 @@ impl Storage {
         node
     }
 
-    /// Runs a command, and returns what it printed.
+    /// Runs a command against this server and returns its output.
     #[track_caller]
     fn curfew(&self, args: &[&str], succeeds: bool) -> String {
         let mut command = curfew();
@@ -190,7 +190,7 @@ fn backup_in_a_bucket_is_restored() {
     );
 }
 
-/// Forwards requests to `target`. When `swallow` is set, the next PUT is never answered.
+/// Forwards requests to `target`. When `stall_put` is set, the next PUT gets no response.
 fn unreliable_proxy(target: SocketAddr, swallow: Arc<AtomicBool>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
@@ -217,7 +217,7 @@ fn unreliable_proxy(target: SocketAddr, swallow: Arc<AtomicBool>) -> SocketAddr 
     address
 }
 
-/// The test's deadline is shorter than the five minutes that a connection may stay silent.
+/// The retry must not depend on the five-minute idle timeout, which exceeds the test's deadline.
 #[test]
 fn unanswered_put_is_retried() {
     let home = TestFolders::new();
@@ -282,7 +282,7 @@ fn object_appears_only_when_it_is_whole() {
     assert_eq!(bucket.size(&address), Ok(None));
 }
 
-/// This needs no server: the command must refuse before it sends any request.
+/// No server is needed, because the command must fail before sending a request.
 #[test]
 fn missing_credentials_are_named() {
     let home = TestFolders::new();

@@ -1,4 +1,4 @@
-//! Destinations that several clusters have used: choosing a cluster, fencing, drills, and cleanup.
+//! Tests backup destinations shared by several clusters: selection, fencing, drills, and cleanup.
 
 use super::destination::{Destination, cluster_id, files, first_line, new_key, revoke};
 use crate::node::{ApiClient, OperatedNode, text};
@@ -173,7 +173,7 @@ fn marker_fences_the_old_cluster_until_it_is_deleted() {
     };
     assert_fenced(launch(&destination, "old"));
 
-    // A marker that isn't authentic is reported and ignored.
+    // A forged marker is reported and ignored.
     let authentic = fs::read(&marker).unwrap();
     fs::copy(marker.with_file_name("head"), &marker).unwrap();
     let old = destination.start("old", "7");
@@ -227,7 +227,7 @@ fn logouts_of_both_clusters_hold() {
     destination.wait_for(&old, 3);
     destination.restore("new", &["--yes"], true);
 
-    // The old cluster was not stopped for the restore.
+    // The old cluster keeps running after the restore.
     old.run(&["api-keys", "revoke", "leaked"], 0);
     old.run(&["api-keys", "rotate", "changed"], 0);
     revoke(&old.root(), "ada");

@@ -1,4 +1,5 @@
-//! `curfew doctor` and `curfew health` with a node whose `api` and `redis` speak TLS.
+//! Tests `curfew doctor` and `curfew health` against a node with TLS on its API and Redis
+//! listeners.
 
 mod production;
 
@@ -31,7 +32,7 @@ const OF_A_TRIAL: [&str; 5] = [
     "root_key_in_data",
 ];
 
-/// The exit code, and the names of the warnings and failures that a trial of one node does not have.
+/// The exit code and the names of all warnings and failures, except [`SINGLE_NODE_FINDINGS`].
 type Found = (i32, Vec<String>);
 
 impl Stage {
@@ -60,7 +61,7 @@ impl Stage {
         stage
     }
 
-    /// Returns the API key in the response, if it has one.
+    /// Posts to the admin API and returns the API key in the response, if any.
     fn post(&self, path: &str, body: &Value) -> String {
         let response = ApiClient::admin(&self.node).post(&format!("/admin/v1/{path}"), body);
         assert!(response.status < 300, "{response:?}");
@@ -78,7 +79,8 @@ impl Stage {
         self
     }
 
-    /// Runs the command with the settings of `shop`, in a file with CRLF line ends, and more lines.
+    /// Runs `curfew doctor` on a CRLF env file that contains `shop`'s settings followed by
+    /// `overrides`.
     fn output(&self, more: &str, flags: &[&str]) -> Output {
         let Self {
             redis,
@@ -105,7 +107,6 @@ impl Stage {
         found(&self.output(more, &["--json"]))
     }
 
-    /// Runs a command on the machine of the node.
     fn beside(&self, args: &[&str]) -> Output {
         let mut command = curfew();
         command

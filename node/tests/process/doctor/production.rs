@@ -1,4 +1,4 @@
-//! The production readiness findings of `curfew doctor`, and how commands find their node.
+//! Tests the production readiness findings of `curfew doctor`, and how commands locate their node.
 
 use crate::node::{OperatedNode, TestFolders, run_curfew, text};
 use std::fs;

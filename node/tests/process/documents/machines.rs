@@ -1,5 +1,5 @@
-//! The machines on which the commands of a page run. Each is a directory and a loopback address of
-//! this machine, so that nodes can use their usual ports.
+//! Runs documented commands on simulated machines. Each machine has its own directory and loopback
+//! address, so that nodes can use their default ports.
 
 use super::page::{Block, commands};
 use std::collections::BTreeMap;
@@ -12,13 +12,12 @@ use std::rc::Rc;
 use tempfile::TempDir;
 use test_support::{Process, try_until};
 
-/// How many machines a page can name.
 const COUNT: usize = 4;
 const ROOT_KEY: &str = "curfew-data/root.key";
 
-/// What a node prints when it is ready and has the root API key.
+/// Printed by a node that is ready and has the root API key.
 const HAS_ROOT_KEY: &str = "  root API key in ";
-/// The only commands that run. Others could change this machine.
+/// Any other command is rejected, because it could modify the host.
 const ALLOWED: &[&str] = &[
     "curfew ",
     "curl ",
@@ -30,7 +29,7 @@ const ALLOWED: &[&str] = &[
     "mv curfew-data old-data",
     "rm -rf curfew-data",
 ];
-/// Commands that run until they are stopped, and what they print when they are ready.
+/// Long-running commands and the output that signals readiness.
 const SERVERS: &[(&str, &[&str])] = &[
     (
         "curfew serve",
@@ -47,18 +46,17 @@ const SERVERS: &[(&str, &[&str])] = &[
     ("curfew revocations export", &["writing what ends after"]),
     ("curl -sSN", &["event: "]),
 ];
-/// These commands are repeated until they print what the page shows, because the state of the nodes
-/// changes by itself.
+/// Commands that are retried until their output matches, because cluster state converges
+/// asynchronously.
 const REPEATED: &[&str] = &["curfew audit list", "curfew cluster ", "/readyz"];
-/// With these codes a busy node or verifier has done nothing, so any command is repeated.
+/// Error codes that mean the request had no effect, so any command can be retried.
 const UNAVAILABLE: &[&str] = &["no_leader", "node_stale", "overloaded", "verifier_stale"];
-/// A response of a node that has this text is an error, and `curl` prints it.
+/// Identifies an error response in `curl` output.
 const PROBLEM: &str = "urn:curfew:problem:";
-/// This command exits with 1 when it finds a difference.
+/// Exits with status 1 when it finds a difference.
 const EXITS_WITH_1: &str = "curfew policy diff";
 
-/// `curfew` on a machine: its default addresses are those of the machine. With `--config`, it finds
-/// them by itself.
+/// Wraps `curfew` to default to the simulated machine's addresses, unless `--config` is given.
 const CURFEW: &str = r#"#!/usr/bin/env bash
 all=("$@")
 [[ " $* " == *" --config "* ]] && exec "$PROGRAM" "$@"
@@ -79,13 +77,12 @@ esac
 exec "$PROGRAM" "${all[@]}"
 "#;
 
-/// A running program.
 struct PageServer {
     machine: usize,
     process: Rc<Process>,
 }
 
-/// Waits until the output of a program passes a check. Returns the whole output either way.
+/// Waits until a process's output satisfies `predicate`. Returns the output, even on timeout.
 fn wait_for(process: &Process, is_enough: impl Fn(&str) -> bool) -> Result<String, String> {
     try_until(|| match process.stdout() {
         output if is_enough(&output) => Ok(output),
@@ -93,17 +90,16 @@ fn wait_for(process: &Process, is_enough: impl Fn(&str) -> bool) -> Result<Strin
     })
 }
 
-/// Machines 1 to [`COUNT`], and what their users remember from one command to the next.
+/// The simulated machines for one page, and the shell state that persists between commands.
 pub(super) struct DocumentMachines {
-    /// While this port is bound, no other test uses the same addresses.
+    /// The subnet is derived from this port, so holding it reserves the addresses.
     port: TcpListener,
     servers: Vec<PageServer>,
     last_started: Option<Rc<Process>>,
     folder: TempDir,
-    /// The commands that have set variables.
+    /// Earlier variable assignments, replayed before each command.
     settings: String,
-    /// The last credentials and ids that a command has printed, by the names that the pages give
-    /// them.
+    /// The most recently printed credentials and IDs, keyed by their variable names in the docs.
     seen: BTreeMap<&'static str, String>,
 }
 
@@ -131,7 +127,6 @@ impl DocumentMachines {
         self.folder.path().join(machine.to_string())
     }
 
-    /// The beginning of the addresses of all machines.
     fn network(&self) -> String {
         let [high, low] = self
             .port
@@ -146,11 +141,11 @@ impl DocumentMachines {
         format!("{}{machine}", self.network())
     }
 
-    /// Replaces the addresses, paths and examples of a page by those of a machine.
+    /// Rewrites the documented addresses, paths, and placeholders for a simulated machine.
     fn localize(&self, text: &str, machine: usize) -> String {
         let mut local = String::new();
         for line in text.lines() {
-            // In a list of nodes, the loopback address is that of the node on the same line.
+            // In a peer list, 127.0.0.1 refers to the node on that line.
             let owner = (1..=COUNT)
                 .find(|named| line.contains(&format!("10.0.0.{named}:")))
                 .unwrap_or(machine);
@@ -181,7 +176,7 @@ impl DocumentMachines {
         local
     }
 
-    /// Rejects input that refers to a path or address outside the test.
+    /// Rejects input that refers to a path or address outside the sandbox.
     fn check_names(&self, local: &str) -> Result<(), String> {
         let is_outside = |word: &&str| {
             let top = Path::new(word)
@@ -206,7 +201,7 @@ impl DocumentMachines {
                 || *word == "sudo"
                 || is_address && !host.starts_with(&self.network())
         };
-        // No program connects to this issuer.
+        // Nothing ever connects to this issuer.
         let local = local.replace("issuer=https://id.example.org", "");
         let outside = local
             .split(|sign: char| sign.is_whitespace() || "\"'`=,;()[]{}<>|&@".contains(sign))
@@ -227,11 +222,11 @@ impl DocumentMachines {
         self.check_names(without_comment)
     }
 
-    /// Runs the commands of a block, each on the machines that its comment names. The last one must
-    /// print `shown`.
+    /// Runs each command in a block on the machines listed in its comment, and checks the output
+    /// against `expected`.
     pub(super) fn run(&mut self, block: &str, shown: Option<&Block>) -> Result<(), String> {
         let (commands, mut printed, mut is_running) = (commands(block), String::new(), false);
-        // Nothing runs if one of them is refused.
+        // Validate all commands before running any.
         commands
             .iter()
             .try_for_each(|command| self.check_command(command))?;
@@ -260,7 +255,7 @@ impl DocumentMachines {
                 });
                 let output =
                     output.map_err(|output| format!("{command}is not ready:\n{output}"))?;
-                // The first leader has created the key. The commands of the page run on machine 1.
+                // The first leader creates the root key, but the page's commands run on machine 1.
                 if output.contains(HAS_ROOT_KEY) && machine != 1 {
                     std::fs::copy(
                         self.home(machine).join(ROOT_KEY),
@@ -281,7 +276,7 @@ impl DocumentMachines {
         }
     }
 
-    /// Waits until the most recently started process prints the output that a block shows.
+    /// Waits until the most recently started process prints the block's text.
     pub(super) fn show(&self, block: &Block) -> Result<(), String> {
         let Some(process) = &self.last_started else {
             return Err("No command comes before it.".to_owned());
@@ -293,8 +288,8 @@ impl DocumentMachines {
             .map_err(|missing| format!("{missing} The program printed:\n{printed}"))
     }
 
-    /// Writes the settings of a page into `curfew.toml`, and checks them. A list of peers is for
-    /// three machines.
+    /// Writes a documented configuration to `curfew.toml` and validates it. A configuration with a
+    /// peer list is written to three machines.
     pub(super) fn configure(&self, settings: &str) -> Result<(), String> {
         let named = (1..=COUNT)
             .find(|id| settings.contains(&format!("id = {id}\n")))
@@ -320,7 +315,7 @@ impl DocumentMachines {
         Ok(())
     }
 
-    /// Starts a program on a machine. A node takes the place of the one that runs there.
+    /// Starts a background command. Starting a node first stops the machine's existing processes.
     fn start(&mut self, machine: usize, command: &str) -> Rc<Process> {
         if ["curfew serve", "curfew join"]
             .iter()
@@ -378,7 +373,7 @@ impl DocumentMachines {
 
     fn try_to_run(&self, machine: usize, command: &str) -> Result<String, String> {
         let output = self.shell(machine, command).output().expect("bash runs");
-        // A terminal shows both.
+        // The docs show stdout and stderr together.
         let printed = format!(
             "{}{}",
             String::from_utf8_lossy(&output.stdout),
@@ -392,8 +387,7 @@ impl DocumentMachines {
         }
     }
 
-    /// A shell on a machine, with the variables that earlier commands have set, and nothing of the
-    /// developer's settings.
+    /// Builds a shell command with a clean environment plus the variables set by earlier commands.
     fn shell(&self, machine: usize, command: &str) -> Command {
         let mut shell = Command::new("bash");
         shell
@@ -450,8 +444,7 @@ impl DocumentMachines {
     }
 }
 
-/// The machines that the comment of a command names, as in `# machines 2 and 3: ..`. Others run on
-/// machine 1.
+/// Parses a trailing comment such as `# machines 2 and 3`. Defaults to machine 1.
 fn named_machines(command: &str) -> Vec<usize> {
     let comment = command.split_once("# machine").map_or("", |(_, comment)| {
         comment.split(':').next().unwrap_or_default()
@@ -463,7 +456,6 @@ fn named_machines(command: &str) -> Vec<usize> {
     if named.is_empty() { vec![1] } else { named }
 }
 
-/// Whether a command changes the shell for the commands after it.
 fn is_setting(command: &str) -> bool {
     let name = command
         .strip_prefix("export ")

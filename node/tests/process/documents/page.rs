@@ -1,8 +1,8 @@
-//! The blocks of code in a page, and the comparison of an output with a block.
+//! Extracts code blocks from Markdown and compares them with command output.
 
 use std::path::Path;
 
-/// A heading, and the blocks of code under it.
+/// A heading and the code blocks under it.
 pub(super) struct Section {
     pub(super) heading: String,
     pub(super) blocks: Vec<Block>,
@@ -14,21 +14,19 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// Whether the block shows what the commands before it print.
+    /// Returns whether the block contains the expected output of the preceding commands.
     pub(super) fn is_output(&self) -> bool {
         matches!(&*self.language, "json" | "text")
     }
 
-    /// Whether the block shows an error.
     pub(super) fn is_error(&self) -> bool {
         self.text.starts_with("error: ") || self.text.contains("\"code\":")
     }
 
-    /// Checks that an output has the words of the block. Its ids, numbers and times differ from run
-    /// to run.
+    /// Checks that `output` contains the block's text, ignoring IDs, numbers, and timestamps.
     pub(super) fn compare(&self, output: &str) -> Result<(), String> {
         let mut output = words(output);
-        // A page shortens JSON, so other members may stand between those that it shows.
+        // Documented JSON is abbreviated, so allow other fields in between.
         let parts: Vec<Vec<&str>> = match &*self.language {
             "json" => words(&self.text)
                 .into_iter()
@@ -44,7 +42,8 @@ impl Block {
         for part in parts {
             let at = output.windows(part.len()).position(|words| words == part);
             let at = at.ok_or_else(|| format!("The page shows {:?}.", part.join(" ")))?;
-            // Each line counts once. Their order may differ, because any node can be the leader.
+            // Consume each match. Lines may appear in any order, because any node can be the
+            // leader.
             output.splice(at..at + part.len(), [""]);
         }
         Ok(())
@@ -56,7 +55,6 @@ pub(super) fn sections(page: &Path) -> Vec<Section> {
         heading: String::new(),
         blocks: Vec::new(),
     }];
-    // How far the fence of the open block is indented.
     let mut open = None;
     for line in std::fs::read_to_string(page)
         .expect("the page is there")
@@ -92,8 +90,7 @@ pub(super) fn sections(page: &Path) -> Vec<Section> {
     sections
 }
 
-/// The commands of a block, each with its line feed. A backslash at the end of a line continues a
-/// command.
+/// Splits a block into newline-terminated commands, honoring backslash continuations.
 pub(super) fn commands(text: &str) -> Vec<String> {
     let mut commands: Vec<String> = Vec::new();
     for line in text.lines() {
@@ -109,8 +106,7 @@ pub(super) fn commands(text: &str) -> Vec<String> {
     commands
 }
 
-/// The words that are the same in every run. A word that has only letters from `a` to `f` may be an
-/// id.
+/// Returns the words that are the same in every run. Words that could be hex IDs are excluded.
 fn words(text: &str) -> Vec<&str> {
     let is_word = |word: &&str| {
         word.len() > 2

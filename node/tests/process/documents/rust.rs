@@ -1,15 +1,14 @@
-//! The Rust code of the pages, so that the compiler checks it.
+//! Copies of the Rust snippets in the docs, so that they get compiled.
 
 use curfew_verifier::{BuildError, Refused, Verifier};
 
-/// Checks that the code of a page is in this file, apart from what a formatter changes: line breaks
-/// and trailing commas.
+/// Checks that a snippet appears in this file, ignoring whitespace and trailing commas.
 pub(super) fn check(code: &str) -> Result<(), String> {
     let without_spaces = |text: &str| {
         let text: String = text.split_whitespace().collect();
         text.replace(",]", "]").replace(",)", ")")
     };
-    // The imports of all pages stand together.
+    // Skip imports, which are merged at the top of this file.
     let code: String = code
         .lines()
         .filter(|line| !line.starts_with("use "))

@@ -1,4 +1,4 @@
-//! OpenSSL can use the public keys that a node publishes.
+//! Tests that OpenSSL can use a node's published public keys.
 
 use crate::node::{ApiClient, CommandExt as _, TestFolders, serve};
 use base64::Engine as _;

@@ -11,16 +11,17 @@ use std::process::Command;
 use test_support::redis::RedisClient;
 use test_support::{Process, ServeProcess, free_address, wait_until};
 
-/// In the second half of the rounds, all keys are plain ones.
+/// The second half of the rounds uses non-session keys.
 const ROUNDS: u64 = 8;
 const COMMANDS_PER_ROUND: usize = 1_000;
-/// How far two answers about a time may differ, seconds.
+/// Maximum difference between two TTL or expiration replies.
 const TOLERANCE_SECONDS: i64 = 300;
 
-/// Redis promises no order of the fields of a hash, so `http/redis/hashes.rs` tests the commands that list them.
+/// Commands that list a hash's fields are tested elsewhere, because Redis does not guarantee their
+/// order.
 ///
-/// Each command with its words: `k` a key, `v` a value, `s` and `m` a lifetime in seconds or
-/// milliseconds, `S` and `M` the same since the epoch, `o` options, `f` a field, `n` a number.
+/// Placeholders: `k` key, `v` value, `f` field, `n` number, `o` option, `r` expiry condition,
+/// `s`/`m` TTL in seconds/milliseconds, and `S`/`M` Unix time in seconds/milliseconds.
 const COMMANDS: &[&str] = &[
     "SET k v",
     "SET k v o",
@@ -77,7 +78,7 @@ const COMMANDS: &[&str] = &[
     "GET",
     "FLUSHDB v",
 ];
-/// Only for plain keys.
+/// Counters work only on non-session keys.
 const COUNTERS: &[&str] = &[
     "INCR k",
     "INCR k",
@@ -101,7 +102,7 @@ const ODD_NUMBERS: &[&str] = &[
 
 struct RandomCommands {
     state: u64,
-    /// Counts the lifetimes. Two equal ones would differ by the time between their commands.
+    /// Keeps TTLs distinct, because comparing equal TTLs would depend on timing.
     lifetimes: u64,
     now_seconds: u64,
 }
@@ -121,7 +122,7 @@ impl RandomCommands {
 
     fn time(&mut self, unit: &str) -> String {
         if self.below(5) == 0 {
-            // Redis takes the highest number as a moment, and the policy would cut that lifetime.
+            // Avoid `i64::MAX` as a timestamp: Redis accepts it, but Curfew's policy caps the TTL.
             let odd = self.one_of(ODD_NUMBERS);
             return odd.replace("807", if unit == "M" { "809" } else { "807" });
         }
@@ -171,7 +172,7 @@ impl RandomCommands {
     }
 }
 
-/// Whether two answers are the same, apart from the time that has passed between them.
+/// Returns whether two replies are equal, allowing for the time that passed between them.
 fn are_alike(ours: &str, theirs: &str) -> bool {
     let number = |line: &str| {
         line.strip_prefix(':')?

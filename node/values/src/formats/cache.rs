@@ -1,8 +1,8 @@
-//! Values other than dictionaries, as Python caches store them.
+//! Classifies the non-dictionary values that Python caches store.
 
 use crate::names::find_word;
 
-/// A shorter string has no room for a nonce, an encrypted login, and a signature.
+/// The minimum size of a nonce, an encrypted login, and a signature.
 const ENCRYPTED_MIN_BYTES: usize = 64;
 
 /// Caches store integers as plain digits so that Redis can increment them.
@@ -11,7 +11,7 @@ pub(super) fn is_number(key: &[u8], value: &[u8]) -> bool {
     is_number && find_word(key, "cache").is_some()
 }
 
-/// Whether a value may be a login in a form that has no parser.
+/// Whether a value may be a login in an unsupported format.
 pub(super) fn may_be_login(key: &[u8], text: &[u8]) -> bool {
     let is_prose = || str::from_utf8(text).is_ok_and(|text| text.contains([' ', '<', '"']));
     let may_be_encrypted = text.len() >= ENCRYPTED_MIN_BYTES && !is_prose();

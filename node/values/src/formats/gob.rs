@@ -1,21 +1,21 @@
-//! Go's gob, as gorilla and scs write it.
+//! Go's gob format, used by gorilla and scs.
 
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::reader::Reader;
 use crate::scan::Scan;
 
-/// Ids of built-in types.
+/// Built-in type IDs.
 const BOOL: i64 = 1;
 const INT: i64 = 2;
 const UINT: i64 = 3;
 const STRING: i64 = 6;
 const INTERFACE: i64 = 8;
 
-/// Kinds of types that a definition can describe.
+/// Kinds of type definition.
 const STRUCT: u64 = 3;
 const MAP: u64 = 4;
 
-/// The group with scs's session data, which is in the field `Values`.
+/// The group ID for the `Values` field, where scs stores session data.
 const SCS_VALUES: GroupId = 1;
 
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
@@ -30,7 +30,7 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
         parts.reader.expect(&[0])?;
         read_map(&mut parts, &mut fields, ROOT, read_any)?;
     } else if session.is_scs() {
-        // Each field has its distance from the last one before it, and a zero ends the struct.
+        // Each field is preceded by its field number delta, and a zero ends the struct.
         parts.reader.expect(&[1])?;
         read_counted_bytes(&mut parts.reader)?;
         fields.keep(ROOT, Value::Text(b"Values"), Value::Group(SCS_VALUES));
@@ -47,16 +47,16 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     (parts.reader.is_empty() && parts.left_after == 0).then_some(fields)
 }
 
-/// A value comes in parts, each with its length before it. A part ends after each definition of a
-/// type, even within the content.
+/// A sequence of length-prefixed messages. Every type definition ends a message, even in the middle
+/// of a value.
 struct GobParts<'a> {
     reader: Reader<'a>,
-    /// The number of bytes after the current part.
+    /// The number of bytes after the current message.
     left_after: usize,
 }
 
 impl GobParts<'_> {
-    /// Starts the next part. Returns `None` if the current part has not been fully read.
+    /// Returns `None` if the current message has not been fully read.
     fn next(&mut self) -> Option<()> {
         if self.reader.rest().len() != self.left_after {
             return None;
@@ -67,12 +67,11 @@ impl GobParts<'_> {
     }
 }
 
-/// The definition of a type.
 struct Definition<'a> {
     kind: u64,
     /// The fields of a struct.
     fields: Vec<&'a [u8]>,
-    /// The types of a map's names and values.
+    /// A map's key and value types.
     content: Vec<i64>,
 }
 
@@ -86,7 +85,7 @@ impl Definition<'_> {
     }
 }
 
-/// Reads the types before a value, and returns the first, which is that of the value.
+/// Reads the leading type definitions and returns the first, which describes the value.
 fn read_definitions<'a>(parts: &mut GobParts<'a>) -> Option<Definition<'a>> {
     let mut first = None;
     loop {
@@ -115,7 +114,7 @@ fn read_definition<'a>(reader: &mut Reader<'a>) -> Option<Definition<'a>> {
             (STRUCT, 2) => {
                 for _ in 0..unsigned(reader)? {
                     definition.fields.push(read_name(reader)?);
-                    // Three are enough to tell another struct from that of scs.
+                    // Three fields are enough to rule out the scs struct.
                     definition.fields.truncate(3);
                 }
             }
@@ -127,7 +126,7 @@ fn read_definition<'a>(reader: &mut Reader<'a>) -> Option<Definition<'a>> {
     Some(definition)
 }
 
-/// Reads a name and the id of a type. Both can be left out.
+/// Reads a name and a type ID, both optional.
 fn read_name<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     let mut name: &[u8] = b"";
     let mut field = 0_u64;
@@ -159,7 +158,7 @@ fn read_map<'a>(
     Some(())
 }
 
-/// Reads a value of any type: the name of the type, definitions, its id, and the content.
+/// Reads an interface value: its type name, type definitions, type ID, and content.
 fn read_any<'a>(parts: &mut GobParts<'a>) -> Option<Value<'a>> {
     if read_counted_bytes(&mut parts.reader)?.is_empty() {
         return Some(Value::Null);
@@ -191,7 +190,7 @@ fn read_counted_bytes<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {
     reader.take(usize::try_from(length).ok()?)
 }
 
-/// Small numbers are one byte. Others begin with their length, as a negative number.
+/// Values below 128 take one byte. Larger values are prefixed with their negated byte count.
 fn unsigned(reader: &mut Reader) -> Option<u64> {
     match reader.byte()? {
         byte @ 0..=0x7f => Some(byte.into()),
@@ -200,7 +199,7 @@ fn unsigned(reader: &mut Reader) -> Option<u64> {
     }
 }
 
-/// The lowest bit tells whether all others are inverted.
+/// If the lowest bit is set, the remaining bits are complemented.
 fn integer(reader: &mut Reader) -> Option<i64> {
     let bits = unsigned(reader)?;
     let number = (bits >> 1).cast_signed();

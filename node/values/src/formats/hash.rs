@@ -1,4 +1,4 @@
-//! A Redis hash. Its contents are read only when a login or a path needs them.
+//! Redis hashes. Field values are parsed lazily.
 
 use crate::fields::{Fields, ROOT, Value};
 use crate::hash;

@@ -10,7 +10,7 @@ pub(super) fn read<'a, 'n>(
     scan: &'n Scan<'n>,
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let mut reader = Reader::new(value);
-    // The version.
+    // Skip the version.
     reader.take(4)?;
     let mut tree = Tree::new(scan);
     let mut texts = Vec::new();
@@ -23,15 +23,15 @@ pub(super) fn read<'a, 'n>(
     }
 }
 
-/// Reads a value or the start of a group. `texts` holds the strings seen so far, because the format
-/// stores each string only once.
+/// Reads a value or the start of a group. `strings` collects the strings seen so far, because the
+/// format stores each one only once.
 fn next<'a>(
     reader: &mut Reader<'a>,
     tree: &mut Tree<'a, '_>,
     texts: &mut Vec<&'a [u8]>,
 ) -> Option<()> {
     let mut kind = reader.byte()?;
-    // Before a value that another place shares.
+    // This marker precedes a shared value.
     if kind == 0x25 {
         kind = reader.byte()?;
     }
@@ -64,7 +64,7 @@ fn next<'a>(
     tree.add(value)
 }
 
-/// Reads an object after the name of its class.
+/// Reads the object that follows a class name.
 fn object<'a>(
     reader: &mut Reader<'a>,
     tree: &mut Tree<'a, '_>,
@@ -74,7 +74,7 @@ fn object<'a>(
         kind @ 0x14..=0x16 => return open(reader, tree, Kind::Object, kind - 0x14),
         // An object with custom serialization.
         kind @ 0x1d..=0x1f => skip(reader.counted(1 << (kind - 0x1d)))?,
-        // The name of a case of an enumeration.
+        // An enum case.
         0x27 => match reader.byte()? {
             kind @ 0x0e..=0x10 => skip(earlier_text(reader, texts, kind - 0x0e))?,
             kind @ 0x11..=0x13 => skip(new_text(reader, texts, kind - 0x11))?,
@@ -85,7 +85,6 @@ fn object<'a>(
     tree.add(Value::Other)
 }
 
-/// `size` is the binary logarithm of the length of the count.
 fn open(reader: &mut Reader, tree: &mut Tree, kind: Kind, size: u8) -> Option<()> {
     let count = usize::try_from(reader.big_endian(1 << size)?).ok()?;
     tree.open(kind, Some(count.checked_mul(2)?))

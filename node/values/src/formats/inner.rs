@@ -1,5 +1,5 @@
-//! Parses a field whose content is itself serialized. A visitor may have typed that content, so it
-//! is parsed only if a configured path or a framework rule points to it.
+//! Parses a field whose content is itself serialized. The content may be user input, so it is
+//! parsed only if a configured path or a framework rule points to it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,18 +8,17 @@ use super::{java, json, php, pickle};
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::scan::Scan;
 
-/// How many serialized fields may contain each other. Each layer reads its bytes once more.
+/// Maximum nesting depth of serialized fields. Each layer parses the same bytes again.
 pub(crate) const LAYERS_MAX: usize = 3;
 
-/// Why a field has no serialized content.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum InnerError {
     NotSerialized,
-    /// It begins like serialized data, but is damaged or beyond a bound.
+    /// The field looks serialized, but is corrupt or exceeds a limit.
     Unreadable,
 }
 
-/// Calls `then` with the outermost value in a field, and with the fields in that value.
+/// Parses `field`, and passes its root value and fields to `visit`.
 pub(crate) fn read<T>(
     field: Value,
     scan: &Scan,
@@ -46,7 +45,7 @@ pub(crate) fn read<T>(
 
 type ReadInner = for<'a, 'n> fn(&'a [u8], &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)>;
 
-/// The first few bytes show whether a string is worth decoding.
+/// Decodes Base64 only if the first few bytes look like a known format.
 fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
     let mut start = [0; 48];
     let length = STANDARD.decode_slice(&text[..text.len().min(64)], &mut start);
@@ -62,7 +61,7 @@ fn read_pickle<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>,
     pickle::read(text, scan).filter(|(root, _)| *root == Value::Group(ROOT))
 }
 
-/// Jackson writes `["java.lang.Long", 7]` for a value that has no place for `@class`.
+/// Jackson wraps a value that can't have a `@class` field, as in `["java.lang.Long", 7]`.
 fn read_jackson<'a, 'n>(text: &'a [u8], scan: &'n Scan<'n>) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     let (root, mut fields) = json::read_with_root(text, scan)?;
     let root = match root {

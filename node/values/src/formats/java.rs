@@ -1,8 +1,8 @@
 //! Java's object serialization (Java Object Serialization Specification, chapter 6).
 //!
-//! A stream describes its own classes, so no class is loaded. An object becomes a group of its
-//! fields, with its class in `@class`, as Jackson writes it. A map or list becomes a group of its
-//! entries. Boxed numbers and `Collections` wrappers are unwrapped.
+//! Streams are self-describing, so no class is loaded. Objects, maps, and lists become groups, and
+//! an object's class is stored in `@class`, as in Jackson. Boxed numbers and `Collections` wrappers
+//! are unwrapped.
 
 use super::java_class::{Content, JavaClass};
 use crate::fields::{Fields, GroupId, NAME_MAX_BYTES, ROOT, Value};
@@ -11,13 +11,12 @@ use crate::scan::Scan;
 
 pub(super) const SIGNATURE: &[u8] = b"\xac\xed\0\x05";
 
-/// The field with the class of an object.
 pub(crate) const CLASS: &str = "@class";
 
-/// How many objects and classes may contain each other. Each takes a few calls on the stack.
+/// Maximum nesting depth of objects and classes, which bounds stack usage.
 const DEPTH_MAX: usize = 200;
 
-/// A class and its superclasses. Each object visits all of them, also those without data.
+/// Maximum inheritance depth. Parsing an object visits every superclass, even those without data.
 const LINEAGE_MAX: usize = 16;
 
 const NULL: u8 = 0x70;
@@ -36,13 +35,13 @@ const ENUM: u8 = 0x7e;
 
 const FIRST_HANDLE: u64 = 0x7e_0000;
 
-/// Flags of a class.
+/// Class descriptor flags.
 const HAS_WRITE_METHOD: u8 = 1;
 const IS_SERIALIZABLE: u8 = 2;
 const IS_EXTERNALIZABLE: u8 = 4;
 const HAS_BLOCKS: u8 = 8;
 
-/// Reads a stream with one object.
+/// Parses a stream that contains one object.
 pub(super) fn read<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,
@@ -62,18 +61,17 @@ pub(super) fn read<'a, 'n>(
 struct JavaStream<'a, 'n> {
     reader: Reader<'a>,
     fields: Fields<'a, 'n>,
-    /// What a back reference can name, in the order of the stream.
+    /// Back reference targets, in stream order.
     handles: Vec<Handle<'a>>,
     classes: Vec<JavaClass<'a>>,
-    /// The id of the next object or array.
     next: GroupId,
     depth: usize,
 }
 
 #[derive(Clone, Copy)]
 enum Handle<'a> {
-    /// A place in `classes`. A class gets it at the end of its description, so it cannot be its own
-    /// superclass.
+    /// An index into `classes`. It is assigned after the descriptor is parsed, so a class can't be
+    /// its own superclass.
     Class(usize),
     Value(Value<'a>),
 }
@@ -149,13 +147,13 @@ impl<'a> JavaStream<'a, '_> {
 
     fn plain_class(&mut self) -> Option<JavaClass<'a>> {
         let name = self.reader.counted(2)?;
-        // The version of the class.
+        // Skip the `serialVersionUID`.
         self.reader.take(8)?;
         let mut class = JavaClass::new(name, self.reader.byte()?);
         for _ in 0..self.reader.big_endian(2)? {
             self.fields.count_part()?;
             let kind = self.reader.byte()?;
-            // Each object repeats the names of its members.
+            // Limit the name length, because each instance processes the names again.
             let name = Some(self.reader.counted(2)?).filter(|it| it.len() <= NAME_MAX_BYTES);
             class.members.push((kind, name.unwrap_or_default()));
             if matches!(kind, b'L' | b'[') {
@@ -173,7 +171,7 @@ impl<'a> JavaStream<'a, '_> {
         Some(JavaClass::new(b"", IS_SERIALIZABLE))
     }
 
-    /// Reads a class and then the content. The content can refer to its own group.
+    /// Reads a class and an instance of it. The instance may refer to itself.
     fn instance(
         &mut self,
         content: fn(&mut Self, usize, GroupId) -> Option<Value<'a>>,
@@ -203,7 +201,7 @@ impl<'a> JavaStream<'a, '_> {
     fn object(&mut self, class: usize, group: GroupId) -> Option<Value<'a>> {
         let JavaClass { name, flags, .. } = self.classes[class];
         if flags & IS_EXTERNALIZABLE != 0 {
-            // Without blocks, only the class knows where its data ends.
+            // Without block framing, the end of the data can't be determined.
             (flags & HAS_BLOCKS != 0).then_some(())?;
             self.skip_own_data()?;
             return Some(Value::Other);
@@ -229,7 +227,7 @@ impl<'a> JavaStream<'a, '_> {
         Some(object)
     }
 
-    /// Reads what one class of the lineage wrote. `object` is replaced if it stands for another value.
+    /// Reads the data for one class in the hierarchy. Replaces `object` if it is a wrapper.
     fn class_data(
         &mut self,
         class: usize,
@@ -248,7 +246,7 @@ impl<'a> JavaStream<'a, '_> {
                 Content::Members if is_collection => {
                     self.fields.keep(group, Value::Text(name), value);
                 }
-                // A subclass can repeat a name. Frameworks read the member of their own class.
+                // A subclass may shadow a field, but frameworks read the superclass's value.
                 Content::Members if (value != Value::Null || kind == b'Z') && is_new() => {
                     self.fields.keep(group, Value::Text(name), value);
                 }
@@ -284,7 +282,7 @@ impl<'a> JavaStream<'a, '_> {
         })
     }
 
-    /// Reads what `writeObject` added after the members.
+    /// Reads the data that `writeObject` appended after the fields.
     fn entries(&mut self, group: GroupId, content: Content) -> Option<()> {
         let mut index = 0;
         while self.has_own_value()? {
@@ -307,7 +305,7 @@ impl<'a> JavaStream<'a, '_> {
         Some(())
     }
 
-    /// Skips the blocks in the data that a class wrote itself. Returns whether an object follows.
+    /// Skips block data, and returns whether an object follows.
     fn has_own_value(&mut self) -> Option<bool> {
         loop {
             let length_bytes = match self.reader.peek()? {

@@ -2,35 +2,35 @@
 
 use crate::fields::Value;
 
-/// The description of a class, without that of its superclass.
+/// A class descriptor, excluding inherited fields.
 pub(super) struct JavaClass<'a> {
     pub(super) name: &'a [u8],
     pub(super) flags: u8,
     pub(super) content: Content,
-    /// The code of the type, and the name.
+    /// The type code and name of each field.
     pub(super) members: Vec<(u8, &'a [u8])>,
-    /// The place of the superclass among the classes of the stream.
+    /// The superclass's index in the stream's class table.
     pub(super) parent: Option<usize>,
     pub(super) ancestors: usize,
 }
 
-/// What the data of a class means.
+/// How to interpret a class's serialized data.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Content {
     Members,
-    /// The object stands for its first member.
+    /// The object wraps its first field.
     Wrapper,
-    /// Keys and values follow the members, by turns.
+    /// Alternating keys and values follow the fields.
     Map,
-    /// Elements follow the members.
+    /// Elements follow the fields.
     List,
-    /// The result of `Map.of`, `List.of` or `Set.of`. The first member tells which.
+    /// The result of `Map.of`, `List.of`, or `Set.of`, as indicated by the first field.
     Immutable,
-    /// The members are a key and its value.
+    /// The two fields are a key and its value.
     OneEntry,
     OneElement,
     Uuid,
-    /// The data only serves a collection.
+    /// Collection internals, which are ignored.
     Internal,
 }
 

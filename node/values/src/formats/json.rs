@@ -12,7 +12,6 @@ pub(crate) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     read_with_root(value, scan).map(|(_, fields)| fields)
 }
 
-/// Also returns the outermost value.
 pub(super) fn read_with_root<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,
@@ -47,8 +46,7 @@ fn value_or_start<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Optio
     Some(true)
 }
 
-/// Closes the groups that end here, and goes to the place of the next value. Returns whether there
-/// is one.
+/// Closes finished groups and advances to the next value. Returns `false` at the end.
 fn next_place<'a>(
     reader: &mut Reader<'a>,
     tree: &mut Tree<'a, '_>,
@@ -131,7 +129,6 @@ fn is_whole_number(digits: &[u8]) -> bool {
     !digits.is_empty() && digits.iter().all(u8::is_ascii_digit) && !has_extra_zero
 }
 
-/// Whether this is a number with a fraction or an exponent.
 fn is_fraction(number: &[u8]) -> bool {
     let end = number.iter().position(|byte| !byte.is_ascii_digit());
     let (whole, rest) = number.split_at(end.unwrap_or(number.len()));

@@ -1,4 +1,4 @@
-//! Ruby's Marshal 4.8, as Rack and Rails write it.
+//! Ruby's Marshal 4.8 format, used by Rack and Rails.
 
 use crate::fields::{Fields, Value};
 use crate::reader::Reader;
@@ -30,7 +30,7 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields
     } else if value.starts_with(CACHE_ENTRY) {
         fields.enter("@value")?;
     } else if value.starts_with(b"\x04\x08[") {
-        // The cache of Rails 7.0 writes a list: the session, its expiry and a version.
+        // The Rails 7.0 cache stores `[session, expiry, version]`.
         fields.enter("0")?;
     }
     Some(fields)
@@ -40,13 +40,13 @@ struct Marshal<'a, 'n> {
     reader: Reader<'a>,
     tree: Tree<'a, 'n>,
     symbols: Vec<&'a [u8]>,
-    /// The text of each object that is one. A later copy of an object is a link to its number.
+    /// The object table that links refer to. Only strings are retained.
     objects: Vec<Option<&'a [u8]>>,
-    /// The depths at which an object gets its number only after what belongs to it.
+    /// The depths of objects that join the table only after their instance variables are read.
     late_objects: Vec<usize>,
 }
 
-/// The cache of Rails 6.1 puts the session into this object, as its `@value`.
+/// The Rails 6.1 cache stores the session in this object's `@value`.
 const CACHE_ENTRY: &[u8] = b"\x04\x08o:\x20ActiveSupport::Cache::Entry";
 
 impl<'a> Marshal<'a, '_> {
@@ -57,7 +57,7 @@ impl<'a> Marshal<'a, '_> {
         if has_variables {
             kind = self.reader.byte()?;
         }
-        // Names of a subclass, or of a module that extends the object.
+        // Skip the names of subclasses and extending modules.
         while matches!(kind, b'C' | b'e') {
             self.tree.count_part()?;
             self.symbol()?;
@@ -80,7 +80,7 @@ impl<'a> Marshal<'a, '_> {
                 self.bytes()?;
                 Value::Other
             }
-            // A pattern, and its options.
+            // A regular expression and its options.
             b'/' => {
                 self.objects.push(None);
                 self.bytes()?;
@@ -93,13 +93,13 @@ impl<'a> Marshal<'a, '_> {
             }
             b'[' if !has_variables => return self.open(Kind::List, 0),
             b'{' if !has_variables => return self.open(Kind::Map, 0),
-            // A hash, and after it the default of a missing field.
+            // A hash followed by its default value.
             b'}' if !has_variables => return self.open(Kind::Map, 1),
             b'o' | b'S' if !has_variables => {
                 self.symbol()?;
                 return self.open(Kind::Map, 0);
             }
-            // An object that is described by one other.
+            // An object serialized with `marshal_dump`.
             b'U' if !has_variables => {
                 self.symbol()?;
                 self.objects.push(None);
@@ -175,7 +175,7 @@ impl<'a> Marshal<'a, '_> {
         number_from(&mut self.reader)
     }
 
-    /// Reads a sign, the length in units of two bytes, and the number.
+    /// Reads the sign, the length in 16-bit words, and the magnitude.
     fn large_number(&mut self) -> Option<Value<'a>> {
         let sign = self.reader.byte()?;
         let length = self.count()?.checked_mul(2)?;
@@ -192,7 +192,7 @@ impl<'a> Marshal<'a, '_> {
     }
 }
 
-/// Small numbers are one byte. Others begin with their length, which is negative if they are.
+/// Small values take one byte. Others are prefixed with a byte count that carries the sign.
 fn number_from(reader: &mut Reader) -> Option<i64> {
     let first = i64::from(reader.byte()?.cast_signed());
     Some(match first {

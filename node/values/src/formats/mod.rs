@@ -17,7 +17,6 @@ mod pickle;
 use crate::fields::{Fields, ROOT, Value};
 use crate::scan::Scan;
 
-/// The format of a value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Format {
     /// A cached string, number, list, or object. It has no fields.
@@ -30,9 +29,9 @@ pub(crate) enum Format {
     /// Ruby.
     Marshal,
     Msgpack,
-    /// PHP, also with another format inside.
+    /// Any PHP serializer.
     Php,
-    /// PHP inside a serialized text, as Laravel's cache writes it.
+    /// A session inside a serialized PHP string, as written by Laravel's cache.
     PhpInText,
     /// Python.
     Pickle,
@@ -40,7 +39,7 @@ pub(crate) enum Format {
     PickledText,
 }
 
-/// Finds the fields that matter. `None` if the value is damaged or in no known format.
+/// Extracts the relevant fields. Returns `None` if the value is corrupt or its format is unknown.
 pub(crate) fn read<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,
@@ -83,12 +82,12 @@ pub(crate) fn read_php<'a, 'n>(
 }
 
 impl Format {
-    /// The first bytes tell the formats apart. No visitor can choose them.
+    /// Detects the format from the leading bytes, which users can't control.
     fn detect(value: &[u8]) -> Self {
         match value {
             [b'{' | b'[', ..] => Self::Json,
             [0x80, 2..=5, ..] => Self::Pickle,
-            // Protocols 0 and 1 have no version. They make a dictionary and remember it.
+            // Protocols 0 and 1 have no header. They start by creating and memoizing a dictionary.
             [b'(', b'd', b'p', b'0' | b'1', b'\n', ..] | [b'}', b'q', 0 | 1, ..] => Self::Pickle,
             // PHP's msgpack starts every array that is not a list with a marker: nil, then 1.
             [0x80..=0x8f, 0xc0, 1, ..] | [0xde, _, _, 0xc0, 1, ..] => Self::Php,

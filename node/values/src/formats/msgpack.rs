@@ -1,4 +1,4 @@
-//! MessagePack, as Flask-Session and django-redis write it.
+//! MessagePack, used by Flask-Session and django-redis.
 
 use crate::fields::{Fields, Value};
 use crate::reader::{Reader, signed};
@@ -37,7 +37,7 @@ fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
         // True.
         0xc3 => Value::Other,
         byte @ 0xc4..=0xc6 => skip(reader.counted(1 << (byte - 0xc4)))?,
-        // A type of the application's own, with its number before the content.
+        // An extension: length, type, and data.
         byte @ 0xc7..=0xc9 => {
             let length = reader.big_endian(1 << (byte - 0xc7))?;
             reader.byte()?;
@@ -66,13 +66,12 @@ fn next<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
     tree.add(value)
 }
 
-/// PHP writes a reference as a map of two: its kind under nothing, and the number of the earlier
-/// value under 0.
+/// PHP encodes a reference as the map `{nil: kind, 0: target_index}`.
 fn is_reference(reader: &Reader) -> bool {
     matches!(reader.rest(), [0xc0, 2 | 4, 0, ..])
 }
 
-/// PHP writes an object as a map that begins with nothing, and the name of the class.
+/// PHP encodes an object as a map whose first entry is `nil: class_name`.
 fn map_kind(reader: &Reader) -> Kind {
     match reader.rest() {
         [0xc0, 0xa0..=0xbf | 0xd9, ..] => Kind::Object,

@@ -11,7 +11,7 @@ use crate::tree::{Kind, Tree};
 /// already a string, and phpredis can serialize it once more.
 const LAYERS_MAX: usize = 3;
 
-/// Parses a session, and reports whether it was wrapped in a string. An encrypted session is
+/// Parses a session, and reports whether it was wrapped in a string. Encrypted sessions are marked
 /// incomplete.
 pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(bool, Fields<'a, 'n>)> {
     let (mut root, mut fields) = read_by_serializer(value, scan)?;
@@ -29,7 +29,6 @@ pub(super) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<(bool,
     Some((is_in_text, fields))
 }
 
-/// Whether the first bytes are those of a value that PHP wrote.
 pub(crate) fn has_known_start(value: &[u8]) -> bool {
     let is_variable = |it: &[u8]| matches!(it, [b'|', b'N', b';'] | [b'|', b'A'..=b'z', b':']);
     match value {
@@ -37,7 +36,7 @@ pub(crate) fn has_known_start(value: &[u8]) -> bool {
             true
         }
         [0x80..=0x8f, 0xc0, 1, ..] | [0xde, _, _, 0xc0, 1, ..] => true,
-        // `php_binary`: a name with its length before it, and the kind of its value.
+        // `php_binary`: a length-prefixed name followed by a type tag.
         [length, rest @ ..] if rest.get(usize::from(*length) + 1) == Some(&b':') => true,
         _ => value.windows(3).take(256).any(is_variable),
     }
@@ -69,7 +68,7 @@ fn read_by_serializer<'a, 'n>(
     scan: &'n Scan<'n>,
 ) -> Option<(Value<'a>, Fields<'a, 'n>)> {
     match value {
-        // PHP stores a session without data like this.
+        // PHP stores an empty session as an empty string.
         [] => Some((Value::Other, Fields::new(scan))),
         [0, 0, 0, 1 | 2, ..] => igbinary::read(value, scan),
         [0x80..=0x8f | 0xde, ..] => msgpack::read(value, scan).map(|it| (Value::Other, it)),
@@ -79,7 +78,7 @@ fn read_by_serializer<'a, 'n>(
     }
 }
 
-/// Reads one value in the format of `serialize`.
+/// Parses one value in the `serialize` format.
 pub(crate) fn read_serialized<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,
@@ -90,7 +89,7 @@ pub(crate) fn read_serialized<'a, 'n>(
     reader.is_empty().then(|| tree.finish())?
 }
 
-/// Reads names, each with a value in the format of `serialize`.
+/// Parses a sequence of variable names and serialized values.
 pub(super) fn read_variables<'a, 'n>(
     value: &'a [u8],
     scan: &'n Scan<'n>,
@@ -113,13 +112,13 @@ pub(super) fn read_variables<'a, 'n>(
 
 /// Whether each name is followed by `|` (`php`) rather than preceded by its length (`php_binary`).
 ///
-/// A `|` can also appear in a string that a visitor typed, but in that case a quote precedes it.
+/// A `|` can also appear in user input, but only after a quote.
 fn has_bars(value: &[u8]) -> bool {
     let is_sign = |byte: &u8| matches!(byte, b'|' | b'"' | 0..=0x1f);
     value.iter().find(|byte| is_sign(byte)) == Some(&b'|')
 }
 
-/// Reads a value with all that is in it.
+/// Reads a value, including nested values.
 fn read_value<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()> {
     let depth = tree.depth();
     loop {
@@ -145,7 +144,7 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
     match kind {
         b'i' => tree.add(Value::Text(whole_number(reader.until(b';')?)?)),
         b'b' if reader.expect(b"0;").is_some() => tree.add(Value::Null),
-        // True, a fraction, or a reference to an earlier value.
+        // True, a float, or a back reference.
         b'b' | b'd' | b'r' | b'R' => {
             reader.until(b';')?;
             tree.add(Value::Other)
@@ -155,7 +154,7 @@ fn read_part<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<()>
             reader.expect(b";")?;
             tree.add(Value::Text(text))
         }
-        // A case of an enumeration.
+        // An enum case.
         b'E' => {
             quoted(reader)?;
             reader.expect(b";")?;

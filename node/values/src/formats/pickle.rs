@@ -1,4 +1,4 @@
-//! Python's pickle, protocols 0 to 5, as Django and older versions of Flask-Session write it.
+//! Python's pickle protocols 0 to 5, used by Django and older Flask-Session versions.
 //!
 //! A pickle is a program for a stack machine. This module runs it without constructing any objects:
 //! the stack holds only strings, numbers, and the IDs of dictionaries and objects.
@@ -27,11 +27,9 @@ pub(super) fn read<'a, 'n>(
 struct PickleMachine<'a, 'n> {
     reader: Reader<'a>,
     fields: Fields<'a, 'n>,
-    /// `None` is a mark: what lies above it belongs together.
+    /// `None` represents pickle's `MARK`.
     stack: Vec<Option<Value<'a>>>,
-    /// Values that the pickle refers to again later.
     memo: Vec<Value<'a>>,
-    /// The id of the next dictionary or object.
     next: GroupId,
 }
 
@@ -42,7 +40,7 @@ impl<'a> PickleMachine<'a, '_> {
         let code = self.reader.byte()?;
         match code {
             b'.' => return Some(false),
-            // The version of the protocol, and the length of a frame.
+            // Skip the protocol version and frame length.
             0x80 => self.skip(1)?,
             0x95 => self.skip(8)?,
             b'(' => self.stack.push(None),
@@ -87,7 +85,7 @@ impl<'a> PickleMachine<'a, '_> {
             b'C' => self.push_bytes(1)?,
             b'B' => self.push_bytes(4)?,
             0x8e | 0x96 => self.push_bytes(8)?,
-            // Lists, tuples and sets of what lies above a mark.
+            // Build a list, tuple, or set from the values above the mark.
             b'l' | b't' | 0x91 => {
                 let is_empty = self.top().is_none();
                 self.drop_to_mark()?;
@@ -100,15 +98,15 @@ impl<'a> PickleMachine<'a, '_> {
                 self.set(self.top()?, name, value);
             }
             b'u' => self.set_all()?,
-            // Names a class or a function.
+            // A class or function reference.
             0x93 => self.replace(2)?,
             b'c' => {
                 self.reader.until(b'\n')?;
                 self.reader.until(b'\n')?;
                 self.push(Value::Other);
             }
-            // Makes an object of the topmost two or three values. It can be a dictionary of its
-            // own class, such as the user of Authlib.
+            // Construct an object from the top two or three values. It may be a `dict` subclass,
+            // such as Authlib's user.
             b'R' | 0x81 | 0x92 => {
                 self.drop_values(if code == 0x92 { 3 } else { 2 })?;
                 self.push_group();
@@ -130,7 +128,7 @@ impl<'a> PickleMachine<'a, '_> {
         self.next += 1;
     }
 
-    /// Takes the topmost value. `None` also if there is a mark.
+    /// Returns `None` if the stack is empty or has a mark on top.
     fn pop(&mut self) -> Option<Value<'a>> {
         self.stack.pop()?
     }
@@ -151,14 +149,14 @@ impl<'a> PickleMachine<'a, '_> {
         Some(())
     }
 
-    /// Replaces values with something that is made of them.
+    /// Replaces the top `count` values with one opaque value.
     fn replace(&mut self, count: usize) -> Option<()> {
         self.drop_values(count)?;
         self.push(Value::Other);
         Some(())
     }
 
-    /// Records that the topmost list, set or object has content that is not followed.
+    /// Marks the top list, set, or object as nonempty without tracking its content.
     fn fill(&mut self) -> Option<()> {
         match self.top()? {
             Value::Null => self.replace(1)?,
@@ -173,7 +171,7 @@ impl<'a> PickleMachine<'a, '_> {
         }
     }
 
-    /// Sets the fields that lie above a mark, in the dictionary below it.
+    /// Inserts the key-value pairs above the mark into the dictionary below it.
     fn set_all(&mut self) -> Option<()> {
         let mark = self.stack.iter().rposition(Option::is_none)?;
         let dictionary = (*self.stack.get(mark.checked_sub(1)?)?)?;
@@ -197,7 +195,6 @@ impl<'a> PickleMachine<'a, '_> {
         Some(())
     }
 
-    /// Reads a length, which has itself a length of `size` bytes.
     fn length(&mut self, size: usize) -> Option<usize> {
         usize::try_from(self.reader.little_endian(size)?).ok()
     }
@@ -226,7 +223,7 @@ impl<'a> PickleMachine<'a, '_> {
         Some(())
     }
 
-    /// Stores the topmost value under a number. Python counts up from 0 or from 1.
+    /// Stores the top value in the memo. Indexes are sequential, starting at 0 or 1.
     fn remember(&mut self, code: u8) -> Option<()> {
         let number = self.memo_number(code)?;
         let value = self.top()?;

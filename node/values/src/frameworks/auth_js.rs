@@ -3,7 +3,7 @@
 use crate::fields::{Fields, ROOT, Value};
 use crate::names::AUTH_JS_SESSIONS;
 
-/// Whether the value is stored under its own token, after any base prefix.
+/// Whether the key ends with the session prefix and the value's `sessionToken`.
 pub(super) fn is_session(fields: &Fields) -> bool {
     let token = fields.get(ROOT, "sessionToken").and_then(Value::text);
     let prefix = token.and_then(|it| fields.scan().key.strip_suffix(&*it));

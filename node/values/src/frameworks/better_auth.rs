@@ -3,7 +3,7 @@
 use super::user_id::user_id;
 use crate::fields::Fields;
 
-/// The user whom both parts name.
+/// Returns the user ID if `session.userId` and `user.id` agree.
 pub(super) fn user(fields: &Fields) -> Option<String> {
     fields.begins_with(fields.top(), "session").then_some(())?;
     let part = |name, id| {

@@ -12,9 +12,7 @@ use crate::names::{SPRING_CONTEXT, SPRING_PRINCIPAL_NAME};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Framework {
-    /// AdonisJS.
     Adonis,
-    /// Auth.js.
     AuthJs,
     BetterAuth,
     Django,
@@ -22,14 +20,14 @@ pub(super) enum Framework {
     ExpressOpenId,
     /// Flask-Session.
     Flask,
-    /// Also Forgejo.
+    /// Gitea and Forgejo.
     Gitea,
     Laravel,
     /// Express, Fastify and koa.
     Node,
-    /// PHP without a known login.
+    /// PHP with no recognized framework.
     Php,
-    /// Also Rails.
+    /// Rack and Rails.
     Rack,
     Roundcube,
     /// A session store for Go.
@@ -40,12 +38,12 @@ pub(super) enum Framework {
     Starlette,
     Symfony,
     Yii,
-    /// Beaker, CTFd, and hashes other than Spring's. Only a path finds their user.
+    /// Beaker, CTFd, and non-Spring hashes, which require a configured path.
     WithoutLogin,
     Other,
 }
 
-/// Fields that only one framework writes. The first row that fits decides.
+/// Fields that are unique to one framework. The first match wins.
 const MARKS: &[(&str, Framework)] = &[
     ("_auth_user_backend", Framework::Django),
     ("_fresh", Framework::Flask),
@@ -81,7 +79,7 @@ impl Framework {
     }
 }
 
-/// Whether the value begins as its framework begins each value.
+/// Whether the format or the first field identifies the framework.
 pub(super) fn has_framework_start(format: Format, fields: &Fields) -> bool {
     match format {
         Format::Php | Format::PhpInText => fields.begins_with(ROOT, "_token"),
@@ -94,7 +92,7 @@ pub(super) fn has_framework_start(format: Format, fields: &Fields) -> bool {
     }
 }
 
-/// All frameworks that can have written the value, if typed fields misled the detection.
+/// Returns every framework that could have written the value, in case user input misled detection.
 pub(super) fn candidates(format: Format, fields: &Fields) -> Vec<Framework> {
     let has = |name| fields.has(fields.top(), name);
     let is_open = !has_framework_start(format, fields);
@@ -161,7 +159,7 @@ fn detect_json(fields: &Fields) -> Option<Framework> {
     }
 }
 
-/// koa writes the time at which the session ends, or `true` if it ends with the browser.
+/// Koa writes an expiry time, or `_session: true` for a browser-session cookie.
 fn is_koa(fields: &Fields) -> bool {
     let get = |name| fields.get(fields.top(), name);
     get("_expire").is_some_and(Value::is_time) || get("_session") == Some(Value::Other)

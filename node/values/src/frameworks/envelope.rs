@@ -9,12 +9,11 @@ pub(super) const ADONIS: &str = "message";
 pub(super) const KEYV: &str = "value";
 
 struct Envelope {
-    /// The field with the session.
+    /// The field that contains the session.
     session: &'static str,
     formats: &'static [Format],
-    /// A field that is always there, and a test of its content.
+    /// A required field and a predicate for its value.
     mark: (&'static str, fn(Value) -> bool),
-    /// The other fields that can be there.
     others: &'static [&'static str],
 }
 
@@ -28,14 +27,14 @@ const ENVELOPES: &[Envelope] = &[
         mark: ("purpose", |it| matches!(it, Value::Text(_))),
         others: &["expiryDate"],
     },
-    // Also cache-manager. An entry that does not expire has `null`.
+    // Keyv and cache-manager. `expires` is null if the entry never expires.
     Envelope {
         session: KEYV,
         formats: NODE,
         mark: ("expires", |it| it.is_time() || it == Value::Null),
         others: &[],
     },
-    // The cache of hapi, where yar keeps sessions.
+    // hapi's cache, where yar stores sessions.
     Envelope {
         session: "item",
         formats: NODE,
@@ -58,7 +57,7 @@ const ENVELOPES: &[Envelope] = &[
     },
 ];
 
-/// Continues in the session, and returns the name of its field. `None` if it has no envelope.
+/// Descends into the envelope's session field and returns its name, or `None` without an envelope.
 pub(super) fn open(format: Format, fields: &mut Fields) -> Option<&'static str> {
     let envelope = ENVELOPES.iter().find(|envelope| {
         let (mark, is_right) = envelope.mark;

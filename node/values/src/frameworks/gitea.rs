@@ -1,15 +1,15 @@
-//! Gitea and Forgejo. They write the same map as gorilla, with the user's number in `uid`.
+//! Gitea and Forgejo, which use gorilla's format and store the user ID in `uid`.
 
 use crate::Writer;
 use crate::fields::{Fields, ROOT, Value};
 
-/// Only Gitea writes this field, but not at each kind of login.
+/// A field that is unique to Gitea, although some login methods omit it.
 const MARK: &str = "userHasTwoFactorAuth";
 
-/// A session id has 16 hexadecimal digits. The end of a configured prefix can look like a few more.
+/// A session ID has 16 hex digits, but the key prefix may also end in hex digits.
 const ID_DIGITS: std::ops::Range<usize> = 16..24;
 
-/// Forgejo writes nothing but `uid`, so the form of the key has to tell it from gorilla.
+/// Forgejo writes only `uid`, so the key format is needed to distinguish it from gorilla.
 pub(super) fn is_login(fields: &Fields) -> bool {
     let key = fields.scan().key.iter().rev();
     let digits = key.take_while(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
@@ -17,7 +17,7 @@ pub(super) fn is_login(fields: &Fields) -> bool {
         && (fields.has(ROOT, MARK) || ID_DIGITS.contains(&digits.count()))
 }
 
-/// Gogs logs in under the visitor's key, and its sessions look like those of older Gitea.
+/// Gogs keeps the same key at login, and its sessions look like those of older Gitea versions.
 pub(super) fn writer(fields: &Fields) -> Writer {
     let has = |name| fields.has(ROOT, name);
     if has("uname") && has("_old_uid") && !has(MARK) {

@@ -23,7 +23,7 @@ pub(super) fn choose_login<'n, T: Copy>(
         let mut ids = ids.filter(|(_, id)| *id != Lookup::Absent);
         match (ids.next(), ids.next()) {
             (None, _) => Lookup::Absent,
-            // A colon would let the user choose an id that looks like that of an administrator.
+            // Reject colons so that a user can't choose an ID like `admin:7`.
             (Some((guard, Lookup::Found(id))), None) if !id.contains(':') => {
                 if usual.contains(&guard) {
                     return Lookup::Found(id);

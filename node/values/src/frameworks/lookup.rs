@@ -6,14 +6,14 @@ use crate::fields::{Fields, GroupId, Value};
 #[derive(Clone, PartialEq)]
 pub(super) enum Lookup {
     Found(String),
-    /// The place is missing or blank.
+    /// The field is missing or blank.
     Absent,
-    /// The place has content that cannot be read with certainty.
+    /// The field is malformed or ambiguous.
     Unreadable,
 }
 
 impl Lookup {
-    /// The id of a user in a value.
+    /// Interprets a value as a user ID.
     pub(super) fn id(fields: &Fields, value: Value) -> Self {
         if fields.is_blank(value) {
             return Self::Absent;
@@ -21,7 +21,7 @@ impl Lookup {
         user_id(value).map_or(Self::Unreadable, Self::Found)
     }
 
-    /// Finds an empty string if the value is truthy.
+    /// Returns `Found` with an empty string if the value is truthy.
     pub(super) fn flag(fields: &Fields, value: Value) -> Self {
         match fields.is_truthy(value) {
             true => Self::Found(String::new()),
@@ -33,17 +33,17 @@ impl Lookup {
         (fields.get(group, name)).map_or(Self::Absent, |value| Self::id(fields, value))
     }
 
-    /// Continues in the group that a value is.
+    /// Calls `find` if the value is a group.
     pub(super) fn inside(value: Option<Value>, look: impl FnOnce(GroupId) -> Self) -> Self {
         match value {
             Some(Value::Group(group)) => look(group),
-            // A reference, or a field that is there twice, can stand for a group.
+            // A reference or a duplicate field might be a group.
             Some(Value::Other | Value::Bytes(_)) => Self::Unreadable,
             _ => Self::Absent,
         }
     }
 
-    /// The first that is found. Without one, an unreadable place decides.
+    /// Returns the first `Found`. Otherwise, `Unreadable` takes precedence over `Absent`.
     pub(super) fn first(lookups: impl IntoIterator<Item = Self>) -> Self {
         let mut result = Self::Absent;
         for lookup in lookups {

@@ -25,7 +25,6 @@ use crate::fields::{Fields, GroupId};
 use crate::formats::Format;
 use crate::{Inspected, Reading, Writer};
 
-/// Finds the user and the writer.
 pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspected {
     let (framework, starts) = enter_session(format, &mut fields);
     let user = path::find(&fields, &starts, Lookup::id)
@@ -56,20 +55,20 @@ pub(crate) fn text_at(format: Format, mut fields: Fields) -> Option<String> {
     .found()
 }
 
-/// The group in which the framework keeps the data of the application.
+/// Returns the group where the framework stores application data.
 pub(crate) fn application_data(format: Format, fields: &mut Fields) -> GroupId {
     let (_, starts) = enter_session(format, fields);
     starts.last().copied().unwrap_or(fields.top())
 }
 
-/// Opens the envelope. Returns the framework, and the groups at which a path can start: the top of
-/// the value, and the data of the application.
+/// Unwraps any envelope. Returns the framework and the groups where a path can start: the top level
+/// and the application data.
 fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId>) {
     let outer = fields.top();
     let framework = match envelope::open(format, fields) {
         None => Framework::detect(format, fields),
         Some(envelope::ADONIS) => Framework::Adonis,
-        // Keyv is a store for other frameworks of Node.
+        // Keyv is a store that other Node.js frameworks use.
         Some(envelope::KEYV) => match Framework::detect(format, fields) {
             it @ (Framework::BetterAuth | Framework::ExpressOpenId | Framework::Node) => it,
             _ => Framework::Other,
@@ -86,8 +85,9 @@ fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId
     (framework, starts)
 }
 
-/// A user can type the marks of another framework. So the login is unreadable if a second framework
-/// fits and has another login, unless the value has both the start and a user of the first.
+/// Returns the login, or `Unreadable` if another plausible framework yields a different one,
+/// because user input can imitate a framework's markers. A user found in a value with the
+/// framework's signature is always trusted.
 fn certain_login(framework: Framework, format: Format, fields: &Fields) -> Lookup {
     let own = login(framework, fields);
     let is_found = matches!(own, Lookup::Found(_));
@@ -95,7 +95,7 @@ fn certain_login(framework: Framework, format: Format, fields: &Fields) -> Looku
         return own;
     }
     let mut others = detect::candidates(format, fields);
-    // Django and Flask use the login of Authlib only if they have none of their own.
+    // Django and Flask fall back to Authlib only if they have no native login.
     let uses_authlib = matches!(framework, Framework::Django | Framework::Flask);
     others.retain(|it| *it != framework && !(uses_authlib && *it == Framework::Other));
     let is_disputed = others.into_iter().any(|it| match login(it, fields) {
@@ -110,7 +110,7 @@ fn writer(framework: Framework, format: Format, fields: &Fields) -> Writer {
     use Framework::*;
     match framework {
         Laravel | Php | Roundcube | Symfony | Yii => Writer::ReadsOnItsConnection,
-        // Flask-Session before 0.7 writes pickles, and starts a session under an ended key.
+        // Flask-Session before 0.7 uses pickle and reuses the keys of ended sessions.
         Flask if format == Format::Pickle => Writer::Unknown,
         Django | ExpressOpenId | Flask | Node | Rack | Scs | Spring => Writer::NewKeyIfEmpty,
         AuthJs | BetterAuth => Writer::NewKeyAtLogin,
@@ -119,7 +119,7 @@ fn writer(framework: Framework, format: Format, fields: &Fields) -> Writer {
     }
 }
 
-/// The user according to the framework's own login.
+/// Looks up the user in the framework's built-in login field.
 fn login(framework: Framework, fields: &Fields) -> Lookup {
     let field = |name| Lookup::id_at(fields, fields.top(), name);
     let authlib = || openid::authlib_user(fields);
@@ -136,7 +136,7 @@ fn login(framework: Framework, fields: &Fields) -> Lookup {
         Framework::Rack => warden::user(fields),
         Framework::Roundcube => roundcube::user(fields),
         Framework::Spring => spring::user(fields),
-        // A session of Django or Flask need not have a field that tells its framework.
+        // A Django or Flask session may have no framework marker.
         Framework::Starlette | Framework::Other => authlib(),
         Framework::Symfony => php::symfony_user(fields),
         Framework::Yii => field("__id"),

@@ -8,7 +8,7 @@ use super::user_id::user_id;
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::json;
 
-/// express-openid-connect keeps the ID token itself. It has checked the signature.
+/// express-openid-connect stores the raw ID token after verifying its signature.
 pub(super) fn express_user(fields: &Fields) -> Lookup {
     Lookup::inside(fields.get(fields.top(), "data"), |data| {
         let token = fields
@@ -27,8 +27,8 @@ fn subject(fields: &Fields, token: Value) -> Option<String> {
     user_id(json::read(&claims, fields.scan())?.get(ROOT, "sub")?)
 }
 
-/// Authlib leaves the session to the application. The guides store the claims, or the token response
-/// that has them as `userinfo`. An issuer and an expiry tell the claims from the data of a form.
+/// Authlib applications usually store either the claims or a token response with the claims in
+/// `userinfo`. Requiring `iss` and `exp` distinguishes claims from form data.
 pub(super) fn authlib_user(fields: &Fields) -> Lookup {
     Lookup::first(["user", "userinfo", "token"].iter().filter_map(|name| {
         let stored = fields.group(fields.top(), name)?;

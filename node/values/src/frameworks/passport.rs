@@ -5,14 +5,13 @@ use super::user_id::user_id;
 use crate::fields::{Fields, GroupId, Value};
 use crate::formats::json;
 
-/// Where an object has the id of its user: in Passport's guide, in MongoDB, in other databases, in
-/// OpenID Connect, in Microsoft Entra and in SAML. The user can often choose a name or an address,
-/// so these do not count.
+/// User ID fields from Passport's guide, common databases, OpenID Connect, Microsoft Entra, and
+/// SAML. Names and email addresses are excluded because users can often choose them.
 const ID_NAMES: &[&str] = &[
     "id", "_id", "userId", "user_id", "uid", "sub", "oid", "nameID",
 ];
 
-/// Express and koa have the user in `passport.user`, Fastify has it in `passport`.
+/// Express and Koa store the user in `passport.user`, while Fastify uses `passport`.
 pub(super) fn user(fields: &Fields) -> Lookup {
     let passport = fields.get(fields.top(), "passport");
     let user = |passport| fields.get(passport, "user");
@@ -42,7 +41,7 @@ fn member(fields: &Fields, user: GroupId) -> Option<String> {
     (ID_NAMES.iter()).find_map(|it| user_id(fields.get(user, it)?))
 }
 
-/// Looks into the result of `JSON.stringify(user)`. `None`: the value is no such text.
+/// Searches the output of `JSON.stringify(user)`. Returns `None` for any other value.
 fn in_text(fields: &Fields, user: Value, look: impl FnOnce(&Fields) -> Lookup) -> Option<Lookup> {
     let Value::EscapedJson(_) = user else {
         return None;
@@ -51,7 +50,8 @@ fn in_text(fields: &Fields, user: Value, look: impl FnOnce(&Fields) -> Lookup) -
     Some(look(&json::read(&text, fields.scan())?))
 }
 
-/// Fastify always writes both members. Express can have them too, but begins with another one.
+/// Fastify always writes `sameSite` and `domain`. Express may too, but starts with
+/// `originalMaxAge`.
 fn is_fastify(fields: &Fields) -> bool {
     fields.group(fields.top(), "cookie").is_some_and(|cookie| {
         fields.has(cookie, "sameSite")

@@ -1,4 +1,4 @@
-//! Follows the configured paths.
+//! Resolves the configured paths.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::paths::split_condition;
 /// Reads the value at the end of a path.
 type ReadLeaf = fn(&Fields, Value) -> Lookup;
 
-/// What the first path finds. All paths are tried in one group before the next group.
+/// Returns the first match, trying every path in one root before moving to the next.
 pub(super) fn find(fields: &Fields, starts: &[GroupId], read: ReadLeaf) -> Lookup {
     Lookup::first(starts.iter().flat_map(|&start| {
         let scan = fields.scan();
@@ -33,9 +33,9 @@ pub(super) fn find(fields: &Fields, starts: &[GroupId], read: ReadLeaf) -> Looku
 struct PathWalk<'f> {
     fields: &'f Fields<'f, 'f>,
     read: ReadLeaf,
-    /// How many serialized fields are around these fields.
+    /// The number of enclosing serialized fields.
     layer: usize,
-    /// A path that no operator has named enters no text, because a visitor may have typed that.
+    /// Guessed paths never descend into strings, which may be user input.
     is_guess: bool,
     /// Many fields can share a group or a string. Each is visited once per remaining path suffix.
     visited: BTreeSet<(FoundIdentity, Option<usize>)>,
@@ -58,7 +58,7 @@ impl<'f> PathWalk<'f> {
         }
     }
 
-    /// A dot separates two names, or belongs to a name. Shorter names are tried first.
+    /// A dot may be a separator or part of a name. Shorter names are tried first.
     fn in_group(&mut self, group: GroupId, path: &str) -> Lookup {
         let dots = path.match_indices('.');
         let splits = dots.map(|(at, _)| (&path[..at], Some(&path[at + 1..])));
@@ -116,7 +116,7 @@ impl<'f> PathWalk<'f> {
         }
     }
 
-    /// The path continues in the user object of a Symfony login.
+    /// Resolves the path in the user object of a Symfony security token.
     fn in_token(&self, token: &[u8], path: &str) -> Lookup {
         let Some((fields, user)) = read_token(token, self.fields.scan()) else {
             return Lookup::Unreadable;

@@ -1,4 +1,4 @@
-//! The logins of Laravel and Symfony.
+//! Laravel and Symfony logins.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::scan::Scan;
 
 pub(super) const SYMFONY_PREFIX: &str = "_security_";
 
-/// The field of Symfony's users in memory that names them. They have no id.
+/// The username properties of Symfony's in-memory users, which have no ID.
 const IN_MEMORY_USER: &[&str] = &[
     "\0Symfony\\Component\\Security\\Core\\User\\InMemoryUser\0username",
     "\0Symfony\\Component\\Security\\Core\\User\\User\0username",
@@ -65,14 +65,14 @@ pub(super) fn is_token(text: &[u8]) -> bool {
     matches!(text, [b'O' | b'C' | b'a', b':', ..])
 }
 
-/// The guard in `web_59ba36addc2b2f9401580f014c7f58ea4e30989d`. After it is the SHA-1 of its class.
+/// Extracts the guard from a name of the form `<guard>_<SHA-1 of the guard's class>`.
 fn laravel_guard(name: &str) -> Option<&str> {
     let (guard, hash) = name.rsplit_once('_')?;
     let is_hash = hash.len() == 40 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_hash.then_some(guard)
 }
 
-/// The user's id in the database, or the name of a user from the configuration.
+/// Returns the user's database ID, or the name of an in-memory user.
 fn token_id(token: &[u8], scan: &Scan) -> Option<Lookup> {
     let (fields, user) = read_token(token, scan)?;
     let Value::Group(user) = user else {
@@ -87,8 +87,8 @@ fn token_id(token: &[u8], scan: &Scan) -> Option<Lookup> {
     user_id(id).map(Lookup::Found)
 }
 
-/// Reads a serialized login. It ends with a list of what is common to all logins of a wider kind.
-/// The last such list begins with the user, and has no other list in these places.
+/// Parses a Symfony security token and returns its user. Each token class nests its parent class's
+/// data at index 1 or 2, and the innermost list starts with the user.
 pub(super) fn read_token<'a, 'n>(
     token: &'a [u8],
     scan: &'n Scan<'n>,

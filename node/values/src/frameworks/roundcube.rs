@@ -4,7 +4,7 @@ use super::lookup::Lookup;
 use crate::fields::{Fields, ROOT, Value};
 use crate::formats::inner;
 
-/// With any other field, the value is a session itself, and a visitor may have typed `vars`.
+/// Requires exactly Roundcube's three fields. In any other session, `vars` may be user input.
 pub(super) fn is_session(fields: &Fields) -> bool {
     let changed = fields.get(ROOT, "changed");
     matches!(changed, Some(Value::Text(it)) if Value::from_digits(it).is_time())

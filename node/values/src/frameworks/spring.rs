@@ -1,4 +1,4 @@
-//! Spring Session, with the logins of Spring Security.
+//! Spring Session and Spring Security.
 
 use super::lookup::Lookup;
 use crate::fields::{Fields, GroupId, ROOT, Value};
@@ -22,7 +22,7 @@ pub(super) fn is_remembered(fields: &Fields) -> bool {
             token.map_or(Lookup::Absent, |_| Lookup::Found(String::new()))
         })
     };
-    // The search only avoids parsing every other login twice.
+    // The substring search is an optimization that avoids parsing ordinary logins twice.
     let context = fields.get(ROOT, SPRING_CONTEXT);
     let bytes = context.and_then(Value::stored_bytes).unwrap_or_default();
     let mut parts = bytes.windows(TOKEN.len());
@@ -34,7 +34,7 @@ fn in_attribute(fields: &Fields, name: &str, look: fn(&Fields, Value) -> Lookup)
     let Some(attribute) = fields.get(ROOT, name).filter(|it| !fields.is_blank(*it)) else {
         return Lookup::Absent;
     };
-    // The context itself says which attribute of an OAuth2 user is the name.
+    // Retain all fields, because any attribute may be an OAuth2 user's name.
     let found = fields.scan().with_all_fields(|scan| {
         inner::read(attribute, scan, |root, inner| {
             if inner.is_incomplete() {
@@ -61,7 +61,7 @@ fn context_user(fields: &Fields, context: Value) -> Lookup {
     }
 }
 
-/// Jackson leaves `authenticated` out of the tokens that always are.
+/// Jackson omits `authenticated` for token types that are always authenticated.
 fn token_user(fields: &Fields, token: GroupId) -> Lookup {
     if fields.get(token, "authenticated") == Some(Value::Null)
         || is_of_class(fields, token, ".AnonymousAuthenticationToken")
@@ -76,7 +76,7 @@ fn token_user(fields: &Fields, token: GroupId) -> Lookup {
     id.map_or(Lookup::Unreadable, Lookup::Found)
 }
 
-/// Other classes can have a `name` too, but the user often chooses that one.
+/// Trusts `name` only for SAML principals, because elsewhere users can often choose it.
 fn principal_name<'a>(fields: &Fields<'a, '_>, principal: GroupId) -> Option<Value<'a>> {
     if let Some(key) = fields.get(principal, "nameAttributeKey") {
         return attribute(fields, principal, str::from_utf8(&key.text()?).ok()?);
@@ -85,7 +85,7 @@ fn principal_name<'a>(fields: &Fields<'a, '_>, principal: GroupId) -> Option<Val
     fields.get(principal, if is_saml { "name" } else { "username" })
 }
 
-/// Jackson leaves out the attributes of an OIDC user. Spring makes them from the claims.
+/// Jackson omits an OIDC user's attributes, which Spring derives from the claims.
 fn attribute<'a>(fields: &Fields<'a, '_>, user: GroupId, name: &str) -> Option<Value<'a>> {
     if let Some(attributes) = fields.group(user, "attributes") {
         return fields.get(attributes, name);

@@ -5,7 +5,6 @@ use crate::work;
 
 const MAX_BYTES: usize = 255;
 
-/// The id of a user, if the value can be one.
 pub(crate) fn user_id(value: Value) -> Option<String> {
     // Some formats can repeat a string of any length with a two-byte reference. An escape sequence
     // is at most ten bytes.
@@ -18,7 +17,7 @@ pub(crate) fn user_id(value: Value) -> Option<String> {
     printable(value).filter(|id| id.len() <= MAX_BYTES)
 }
 
-/// The text of a value, if it is UTF-8, not empty, and without control characters.
+/// Returns the value's text if it is nonempty UTF-8 without control characters.
 pub(super) fn printable(value: Value) -> Option<String> {
     let text = String::from_utf8(value.text()?.into_owned()).ok()?;
     work::count(text.len());

@@ -11,8 +11,8 @@ pub(super) fn user(fields: &Fields) -> Lookup {
     })
 }
 
-/// Devise stores `[[4711], "a part of the password's hash"]`. Warden alone stores what the
-/// application gives it.
+/// Devise stores `[[4711], "<password hash prefix>"]`. Plain Warden stores an application-defined
+/// value.
 fn user_key<'a>(fields: &Fields<'a, '_>, login: Value<'a>) -> Option<Value<'a>> {
     let Value::Group(login) = login else {
         return None;

@@ -1,4 +1,4 @@
-//! Finds the fields in one session that look like a user.
+//! Finds the fields in a session that may identify the user.
 
 use std::slice;
 
@@ -27,7 +27,7 @@ impl UserCandidate {
     }
 }
 
-/// Returns the candidates in one value, the best first.
+/// Returns a value's candidates, best first.
 pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandidate> {
     let has = |path: &[&str]| seen.paths.keys().any(|known| known == path);
     let ranked = seen
@@ -41,7 +41,7 @@ pub(super) fn find(key: &[u8], value: &[u8], seen: &Sightings) -> Vec<UserCandid
             {
                 Some((UserRank::default(), path))
             }
-            // In the records of oidc-provider, `uid` identifies the session.
+            // In oidc-provider records, `uid` identifies the session.
             [name] if name == "uid" && has(&["jti"]) && has(&["kind"]) => None,
             _ => Some((field.user_rank?, path)),
         });

@@ -6,7 +6,7 @@ use crate::names::SPRING_ATTRIBUTE;
 const NAME_MAX_BYTES: usize = 40;
 const WORD_MAX_BYTES: usize = 24;
 
-/// The name itself, or a beginning and `*`, or only `*`.
+/// Replaces all or part of a name with `*` if it looks like data.
 pub(super) fn mask(name: &str) -> String {
     match name.strip_prefix(SPRING_ATTRIBUTE) {
         Some(attribute) => format!("{SPRING_ATTRIBUTE}{}", mask_word(attribute)),
@@ -30,9 +30,9 @@ fn mask_word(name: &str) -> String {
     }
 }
 
-/// Whether a programmer can have chosen this name.
+/// Whether the name looks like a source code identifier.
 pub(super) fn is_identifier(name: &str) -> bool {
-    // Other names with dots can be hosts, files or persons.
+    // Other dotted names may be hostnames, file names, or usernames.
     let has_usual_dots = name.starts_with("_security.")
         || name.starts_with("warden.")
         || (name.rsplit_once('.')).is_none_or(|(_, last)| usual::is_usual(last));
@@ -43,7 +43,7 @@ pub(super) fn is_identifier(name: &str) -> bool {
         && name.split(['_', '-', '.']).all(is_word)
 }
 
-/// Random letters have more capitals than camel case has, and digits between them.
+/// Rejects random strings, which have embedded digits or more capitals than camel case.
 fn is_word(word: &str) -> bool {
     let letters = word.trim_end_matches(|it: char| it.is_ascii_digit());
     let capitals = letters.bytes().filter(u8::is_ascii_uppercase).count();

@@ -30,7 +30,7 @@ const KEPT_MAX_BYTES: usize = 4 << 20;
 const SHOWN_PATHS_MAX: usize = 200;
 const PROPOSED_PATHS_MAX: usize = 4;
 
-/// The paths in a value that may hold an ID token. Each is a valid setting, and is not inside a form.
+/// Returns the valid paths that may contain an ID token, excluding form data.
 #[must_use]
 pub fn id_token_paths(value: &[u8]) -> Vec<String> {
     let sightings = decode(value, &Scan::all_fields(), walk::walk).flatten();
@@ -42,23 +42,22 @@ pub fn id_token_paths(value: &[u8]) -> Vec<String> {
     valid.take(PROPOSED_PATHS_MAX).collect()
 }
 
-/// Collects the names of the fields in the sessions of one application.
+/// Collects field names from one application's sessions.
 #[derive(Default)]
 pub struct Survey {
-    /// The first keys and values, on which each proposed user path is tried.
+    /// The first key-value pairs, used to test the proposed user paths.
     kept: Vec<(Vec<u8>, Vec<u8>)>,
     kept_bytes: usize,
     sampled: Vec<Sampled>,
     unreadable: u64,
-    /// Each path is here with all of its beginnings.
+    /// Counts for every path and all of its prefixes.
     paths: BTreeMap<Vec<String>, FieldCounts>,
     has_more_fields: bool,
 }
 
-/// The result of a [`Survey`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Surveyed {
-    /// The number of all values, also of the unreadable ones.
+    /// The total number of values, including unreadable ones.
     pub sessions: u64,
     /// The number of values whose fields could not be read.
     pub unreadable: u64,
@@ -66,34 +65,32 @@ pub struct Surveyed {
     pub fields: Vec<SurveyedField>,
     /// Whether fields were omitted, because of a limit or because their names may be data.
     pub has_more_fields: bool,
-    /// The proposed user paths. This is also empty if the framework's built-in rule already finds
-    /// these users. If keys with other patterns exist, a path includes the session key prefix:
-    /// `sess:*=userId`.
+    /// The proposed user paths. Empty if the framework's built-in rule already finds the users. If
+    /// other key patterns exist, a path includes the session key prefix: `sess:*=userId`.
     pub user_fields: Vec<String>,
     /// The proposed path of the browser's user agent.
     pub browser_field: Option<String>,
     /// The proposed path of the browser's IP address.
     pub address_field: Option<String>,
-    /// At most 50 shapes of keys, the most frequent first.
+    /// The 50 most frequent key patterns, in descending order.
     pub shapes: Vec<KeyShape>,
-    /// Whether that bound left shapes out.
     pub has_more_shapes: bool,
     /// The proposed patterns for non-session keys. They are safe only together with the exceptions.
     pub plain_patterns: Vec<String>,
-    /// The patterns of keys that stay sessions, although a plain pattern matches them.
+    /// Patterns for session keys that also match one of `plain_patterns`.
     pub plain_exceptions: Vec<String>,
 }
 
-/// A field that has no named fields of its own.
+/// A leaf field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SurveyedField {
-    /// A valid setting. A name that may be data is replaced with `*`, or a safe prefix and `*`.
+    /// A valid path. Names that may be data are masked with `*`.
     pub path: String,
-    /// The number of sessions with this field. With a `*` in the path, it can be too high.
+    /// The number of sessions with this field. May be an overestimate if the path contains `*`.
     pub sessions: u64,
 }
 
-/// Numbers of sessions.
+/// Session counts for one field.
 #[derive(Default)]
 struct FieldCounts {
     present: u64,
@@ -104,7 +101,7 @@ struct FieldCounts {
 }
 
 impl Survey {
-    /// Counts one key, and the fields of its value.
+    /// Adds a key and its value to the survey.
     pub fn add(&mut self, key: &[u8], value: &[u8], has_lifetime: bool) {
         self.kept_bytes += key.len() + value.len();
         if self.kept_bytes <= KEPT_MAX_BYTES {
@@ -139,7 +136,7 @@ impl Survey {
         }
     }
 
-    /// Lists the fields and the shapes, and proposes settings.
+    /// Summarizes the fields and key patterns, and proposes settings.
     pub fn finish(mut self) -> Surveyed {
         let sampled = std::mem::take(&mut self.sampled);
         let shapes = Shape::of_all(&sampled);
@@ -173,7 +170,7 @@ impl Survey {
         }
     }
 
-    /// A path with `*` can match other fields than the one that it was derived from.
+    /// Whether the path selects an anonymous placeholder ID, as a wildcard may do unintentionally.
     fn finds_visitor(&self, path: &String) -> bool {
         let mut ids = self
             .kept
@@ -218,8 +215,8 @@ impl Survey {
         self.paths.get(path).map_or(0, |it| it.present)
     }
 
-    /// A map can have plain words as data, such as user names. Unlike the names of an object's
-    /// fields, these differ between sessions. So a rare name below the top level becomes `*`.
+    /// Replaces rare nested names with `*`. Names that vary between sessions may be data, such as
+    /// usernames used as map keys.
     fn shown(&self, path: &[String]) -> String {
         if usual::user_rank(path).is_some() {
             return path.join(".");

@@ -11,17 +11,17 @@ use crate::names::find_word;
 
 const SEPARATORS: &[u8] = b":.-_/{}";
 
-/// The rest of a key with more words or parts is `*`.
+/// Words and segments beyond these limits are masked.
 const WORDS_MAX: usize = 8;
 const PARTS_MAX: usize = 8;
 
-/// The words of an application's own prefix.
+/// Maximum number of words in an application's key prefix.
 const OWN_WORDS_MAX: usize = 3;
 
-/// Better Auth counts requests under an address, a bar and a route.
+/// Better Auth's rate limit keys have the form `<address>|<route>`.
 pub(super) const ROUTE_COUNTER: &str = "*|/*";
 
-/// Leading words in keys that are not data, even though they are not in any word list.
+/// Application-specific words in key prefixes, which are safe to show.
 pub(super) struct OwnWords<'k>(BTreeSet<&'k [u8]>);
 
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct WordUse<'k> {
 }
 
 impl<'k> OwnWords<'k> {
-    /// A word is the application's if nearly all keys begin with it, or the keys of several users do.
+    /// Collects the words that start nearly all keys, or the keys of several users.
     pub(super) fn learn(keys: impl Iterator<Item = (&'k [u8], Option<&'k str>)>) -> Self {
         let (mut uses, mut all) = (BTreeMap::<_, WordUse>::new(), 0);
         let mut names = BTreeSet::new();
@@ -67,15 +67,16 @@ impl<'k> OwnWords<'k> {
             .peekable();
         while let Some((number, part)) = parts.next() {
             let known = match parts.peek() {
-                // The version of Django's cache, and a name too common to tell a person.
+                // Django's cache version and the generic name `admin` are safe to show.
                 Some(_) if matches!((&*pattern, part), (":", b"1") | ("", b"admin")) => part.len(),
-                // One letter can tell the kind of a key, as with mod_auth_openidc.
+                // A single letter may indicate the key type, as in mod_auth_openidc.
                 Some(_) if number == 0 && matches!(part, [b'a'..=b'z']) => 1,
                 _ if number == PARTS_MAX => 0,
                 _ => self.known_bytes(part),
             };
             let is_whole = known == part.len();
-            // Of the parts after data, only whole words count: a token can begin like a word.
+            // After a masked segment, show only fully known segments, because a token may start
+            // with a word.
             if pattern.ends_with("*:") && (known == 0 || !is_whole) {
                 pattern.pop();
             } else {
@@ -91,7 +92,7 @@ impl<'k> OwnWords<'k> {
         }
     }
 
-    /// How many bytes at the start of a part are known words, with the separator after them.
+    /// Returns the length of the leading known words, including their separators.
     fn known_bytes(&self, part: &[u8]) -> usize {
         if part.contains(&b'@') {
             return 0;
@@ -125,7 +126,7 @@ fn mask_rest(rest: &[u8]) -> String {
     }
 }
 
-/// The first word between colons that the pattern hides. Keys that differ in it can be of two kinds.
+/// Returns the first masked segment if it looks like a word, which may indicate the key type.
 pub(super) fn hidden_word<'k>(key: &'k [u8], pattern: &str) -> &'k [u8] {
     let start = prefix(pattern).len();
     let mut parts = key[start.min(key.len())..].split(|it| *it == b':');
@@ -133,7 +134,7 @@ pub(super) fn hidden_word<'k>(key: &'k [u8], pattern: &str) -> &'k [u8] {
     first.filter(|_| parts.next().is_some()).unwrap_or_default()
 }
 
-/// What all keys of a pattern begin with.
+/// Returns the text before the first `*`.
 pub(super) fn prefix(pattern: &str) -> &str {
     pattern.split_once('*').map_or(pattern, |(start, _)| start)
 }
@@ -162,7 +163,7 @@ pub(super) fn matches(pattern: &str, key: &[u8]) -> bool {
     })
 }
 
-/// A lock often has the key of its session, and a word after it.
+/// Lock keys often consist of a session key and a suffix such as `.lock`.
 fn lock_ending(key: &[u8]) -> Option<&[u8]> {
     let end = key.last_chunk::<5>()?;
     (b":._".contains(&end[0]) && end[1..].eq_ignore_ascii_case(b"lock")).then_some(end)

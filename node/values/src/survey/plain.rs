@@ -8,27 +8,27 @@ use super::shapes::{Sampled, Shape};
 use super::words::Meaning;
 use crate::names::AUTH_JS_SESSIONS;
 
-/// Only the adapters of Auth.js write these keys.
+/// Keys that are unique to Auth.js adapters.
 const AUTH_JS_INDEXES: [&str; 2] = ["user:account:by-user-id:*", "user:session:by-user-id:*"];
 
-/// The one-time login links of Auth.js. They have no TTL, so they must be sessions: restoring an
-/// older backup would bring back a used link that is a non-session value.
+/// Auth.js one-time login links. They have no TTL, so they must be stored as sessions. Otherwise,
+/// restoring a backup could make a used link valid again.
 const AUTH_JS_LINKS: &str = "user:token:";
 
-/// What Better Auth keeps about all sessions of a user.
+/// Better Auth's per-user session indexes.
 const BETTER_AUTH_INDEXES: [&str; 2] = ["active-sessions-*", "revoked-sessions-before-*"];
 
-/// The nonces of mod_auth_openidc, its index of sessions, and what it knows of the provider.
+/// mod_auth_openidc's nonces, session index, and provider metadata.
 const OPENIDC_RECORDS: [&str; 4] = ["n:*", "d:*", "j:*", "p:*"];
 
 pub(super) struct PlainKeys {
-    /// For each shape, whether it clearly has no sessions.
+    /// Whether each key group is known to contain no sessions.
     pub(super) is_plain: Vec<bool>,
     pub(super) patterns: Vec<String>,
     pub(super) exceptions: Vec<String>,
 }
 
-/// Only the first `shown` shapes are proposed, as patterns or as exceptions.
+/// Proposes patterns and exceptions from the first `shown_count` groups.
 pub(super) fn propose(shapes: &[Shape], shown: usize) -> PlainKeys {
     let first = &shapes[..shown];
     let bases: BTreeSet<_> = first.iter().filter_map(auth_js_base).collect();
@@ -74,7 +74,7 @@ pub(super) fn propose(shapes: &[Shape], shown: usize) -> PlainKeys {
         .extend(sessions.filter(|it| proposed.iter().any(|shape| covers(&shape.pattern, it))));
     proposed.retain(|shape| shape.any(|it| !exceptions.iter().any(|no| matches(no, &it.key))));
     let mut patterns = widest(&proposed.iter().map(|it| it.pattern.clone()).collect());
-    // A pattern inside an exception counts again.
+    // A more specific pattern overrides an exception.
     let [_, of_sessions] = AUTH_JS_INDEXES;
     let indexes = bases.iter().map(|base| format!("{base}{of_sessions}"));
     patterns.extend(indexes.filter(|it| exceptions.iter().any(|no| covers(no, it))));
@@ -85,7 +85,7 @@ pub(super) fn propose(shapes: &[Shape], shown: usize) -> PlainKeys {
     }
 }
 
-/// Leaves out the patterns that add no key to another one.
+/// Removes patterns that another pattern already covers.
 fn widest(patterns: &BTreeSet<String>) -> Vec<String> {
     let is_needed = |it: &&String| !patterns.iter().any(|wide| wide != *it && covers(wide, it));
     patterns.iter().filter(is_needed).cloned().collect()
@@ -95,7 +95,8 @@ fn covers(wide: &str, narrow: &str) -> bool {
     matches(wide, narrow.as_bytes())
 }
 
-/// The name of an application can be any word, so no word for sessions may follow the telling one.
+/// Considers only the words after the last session word, because earlier ones may be the
+/// application's name.
 fn is_named_plain(shape: &Shape) -> bool {
     let mut words = shape
         .meanings
@@ -113,7 +114,7 @@ fn is_named_plain(shape: &Shape) -> bool {
         })
 }
 
-/// The base prefix, if Auth.js wrote this shape.
+/// Returns the base prefix if Auth.js wrote these keys.
 fn auth_js_base<'s>(shape: &'s Shape) -> Option<&'s str> {
     let before = |end: &str| shape.pattern.strip_suffix(end);
     let of_sessions = before("*").and_then(|it| it.strip_suffix(AUTH_JS_SESSIONS));

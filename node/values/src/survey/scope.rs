@@ -8,7 +8,7 @@ use super::shapes::{Sampled, Shape};
 use super::users::UserProposal;
 use crate::{Writer, check_path};
 
-/// The keys of a survey, as sessions and others.
+/// The surveyed keys, partitioned into sessions and other records.
 pub(super) struct Scope<'s> {
     sessions: Vec<Shape<'s>>,
     others: Vec<Shape<'s>>,
@@ -25,7 +25,8 @@ impl<'s> Scope<'s> {
                 .filter(|(_, is_plain)| !is_plain)
                 .map(|(it, _)| it)
         };
-        // The surest sign that any shape has decides. A weak sign counts only for a single shape.
+        // Use the strongest evidence available. A heuristic applies only if it selects exactly one
+        // group.
         let weak_signs: [fn(&Shape) -> bool; 2] = [
             |it| has_users(it) && it.any(|it| it.writer != Writer::Unknown),
             |it| has_users(it) && !it.any(|it| !it.has_lifetime),
@@ -54,7 +55,7 @@ impl<'s> Scope<'s> {
         self.sessions.iter().flat_map(|it| it.keys.iter().copied())
     }
 
-    /// The settings that apply a path only to sessions. Empty if no key prefix can do that.
+    /// Returns settings that restrict a path to session keys, or none if no key prefix can do so.
     pub(super) fn restrict(&self, user: &UserProposal, settings_max: usize) -> Vec<String> {
         let path = &user.setting;
         // Records that are stored later may also have a field with a name as common as `id`.

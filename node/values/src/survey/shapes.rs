@@ -11,33 +11,31 @@ use crate::{Reading, Writer};
 /// A longer value is not a lock or an ID. If it is unreadable, it may be an encrypted session.
 const SHORT_MAX_BYTES: usize = 100;
 
-/// Keys that differ only in their data.
+/// Counts for the keys that share a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyShape {
-    /// A Redis glob. Each `*` stands for data, or for words that can be data.
+    /// A Redis glob in which `*` masks anything that may be data.
     pub pattern: String,
-    /// The number of keys.
     pub keys: u64,
-    /// The number of keys that the application stored without a lifetime.
+    /// The number of keys stored without a TTL.
     pub without_lifetime: u64,
-    /// The number of values in which the framework's login finds a user.
+    /// The number of values with a built-in framework login.
     pub with_user: u64,
 }
 
-/// What a survey remembers of one key.
 pub(super) struct Sampled {
     pub(super) key: Vec<u8>,
     pub(super) has_lifetime: bool,
     pub(super) value_bytes: usize,
     pub(super) writer: Writer,
     pub(super) reading: Reading,
-    /// Whether the framework's login has a user.
+    /// Whether the value has a built-in framework login.
     pub(super) has_login: bool,
-    /// Whether it is a login of mod_auth_openidc.
+    /// Whether the value is a mod_auth_openidc login.
     pub(super) is_of_openidc: bool,
-    /// The user of the framework's login, or else of the best field.
+    /// The user from the built-in login, or otherwise from the best candidate.
     pub(super) user: Option<String>,
-    /// The fields that look like a user, the best first.
+    /// Possible user fields, best first.
     pub(super) candidates: Vec<UserCandidate>,
     pub(super) is_cache_entry: bool,
 }
@@ -60,7 +58,7 @@ pub(super) struct Shape<'s> {
 }
 
 impl<'s> Shape<'s> {
-    /// The most frequent shape comes first.
+    /// Returns the largest group first.
     pub(super) fn of_all(sampled: &'s [Sampled]) -> Vec<Self> {
         let words = OwnWords::learn(sampled.iter().map(|it| (&it.key[..], it.user.as_deref())));
         let mut by_pattern = BTreeMap::<_, Vec<_>>::new();
@@ -80,7 +78,7 @@ impl<'s> Shape<'s> {
         shapes
     }
 
-    /// Splits the shape by the words that its pattern hides.
+    /// Splits the group by the first masked word in each key.
     pub(super) fn kinds(&self) -> impl Iterator<Item = Self> {
         let mut by_word = BTreeMap::<_, Vec<_>>::new();
         for &key in &self.keys {
@@ -109,7 +107,7 @@ impl<'s> Shape<'s> {
         self.keys.iter().any(|it| test(it))
     }
 
-    /// The word that says what the keys are: `session` in `user:session:id:*`.
+    /// Returns the category of the last significant word, such as `session` in `user:session:id:*`.
     pub(super) fn subject(&self) -> Option<Meaning> {
         self.meanings
             .iter()
@@ -117,8 +115,8 @@ impl<'s> Shape<'s> {
             .rfind(|it| *it != Meaning::Filler)
     }
 
-    /// Whether the keys are named as sessions, or a framework wrote a session under one. PHP's
-    /// formats do not tell that: caches have them too.
+    /// Whether the key names or the values indicate sessions. A PHP format alone is not evidence,
+    /// because caches use it too.
     pub(super) fn has_sessions(&self) -> bool {
         let is_session = |it: &Sampled| {
             it.has_login || matches!(it.writer, Writer::NewKeyIfEmpty | Writer::NewKeyAtLogin)

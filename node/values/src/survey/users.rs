@@ -13,7 +13,7 @@ pub(super) struct UserProposal<'s> {
     pub(super) setting: String,
     rank: UserRank,
     logins: usize,
-    /// Whether some session has no better field.
+    /// Whether this is the best candidate in at least one session.
     is_needed: bool,
 }
 
@@ -30,7 +30,7 @@ pub(super) fn propose<'s>(sessions: impl Iterator<Item = &'s Sampled>) -> Vec<Us
         }
     }
     let mut all: Vec<_> = by_path.values().filter_map(|uses| evaluate(uses)).collect();
-    // If the framework's login works, a name without it is probably left over from a login form.
+    // If built-in logins exist, a username on its own is probably left over from a login form.
     all.retain(|user| !(has_logins && (user.rank.is_guess || user.rank.is_name)));
     let most = all.iter().map(|user| user.logins).max().unwrap_or(0);
     all.sort_by_key(|user| {

@@ -9,22 +9,22 @@ use super::words::{Meaning, meaning};
 use crate::fields::Value;
 use crate::names::SPRING_ATTRIBUTE;
 
-/// Words that can come before the path of a user.
+/// Words that may precede a user path.
 const QUALIFIERS: &str = "admin auth authenticated current local logged loggedin login oidc \
     passport sess session signedin";
 
-/// The path of the user object in a login of Spring Security.
+/// The path of Spring Security's user object.
 const SPRING_PRINCIPAL: &str = "springsecuritycontextauthenticationprincipal";
 
-/// Whole paths, the best first. So no field inside a form or a flash message fits.
+/// Complete paths, best first. Fields nested in forms or flash messages don't match.
 const USER_IDS: &str = "userid iduser useruserid uid useruid useruuid userpk usersub sub \
     accountid memberid customerid identityid authid loginid adminid staffid personid loggedinas \
     glpiid aiohttpsecurity user account member";
-/// MediaWiki's `metadata.userId` is 0 for each visitor, so only its name will do.
+/// Includes MediaWiki's `metadata.userName`, because its `userId` is 0 in anonymous sessions.
 const USER_NAMES: &str = "userusername userlocalusername userlogin useremail username accountusername accountemail \
     metadatausername dollogin ipamusername";
 
-/// Other paths consist of an object, any number of its parts, and a field: `userInfo.claims.sub`.
+/// Other paths consist of an object, optional containers, and a field: `userInfo.claims.sub`.
 const OBJECTS: &str = "user account auth authentication identity logindetails principal";
 const PARTS: &str =
     "*attributes attributes claims credentials data details info local profile storage";
@@ -52,12 +52,12 @@ const BROWSERS: &str = "ua agent browser device";
 const ADDRESSES: &str = "ip ipaddr ipaddress addr address clientip remoteip userip lastip \
     loginip remoteaddr remoteaddress";
 
-/// Groups with what a visitor typed.
+/// Groups that contain user input.
 const FORMS: &str = "form formdata flash flashes old oldinput input";
 
 const OTHERS: &str = "id name email role roles path secure maxage login";
 
-/// How well the names in a path fit a user. Lower is better.
+/// How likely a path is to identify the user. Lower is better.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct UserRank {
     pub(super) needs_flag: bool,
@@ -134,12 +134,12 @@ fn without_prefix(path: &str) -> Option<String> {
     (!is_other && after_one(starts, &rest).next().is_some()).then_some(rest)
 }
 
-/// The remainder of the text after each listed word that it starts with.
+/// Yields the rest of `text` for each listed word that it starts with.
 fn after_one<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'t str> {
     list.split(' ').filter_map(|word| text.strip_prefix(word))
 }
 
-/// The text itself, and its remainder after each additional listed word.
+/// Yields `text`, then each remainder as listed words are stripped from its start.
 fn after_any<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'t str> {
     successors(Some(text), move |rest| {
         after_one(list, rest).min_by_key(|rest| rest.len())
@@ -165,7 +165,7 @@ pub(super) fn is_address(path: &[String], value: Value) -> bool {
         && text(value).is_some_and(|it| it.parse::<IpAddr>().is_ok())
 }
 
-/// A JWT begins with `{"` in Base64.
+/// Detects a JWT by its prefix, which is `{"` in Base64.
 pub(super) fn may_be_id_token(path: &[String], value: Value) -> bool {
     let is_other_token = |name: &str| name.contains("access") || name.contains("refresh");
     let is_named = |it: &String| is_other_token(&plain(it));
@@ -186,14 +186,14 @@ fn is_browser_name(name: &str) -> bool {
     name.ends_with("useragent") || place(BROWSERS, name).is_some()
 }
 
-/// `None` inside a form.
+/// Returns the normalized last segment, or `None` if the path is inside a form.
 fn last_name(path: &[String]) -> Option<String> {
     let (last, parents) = path.split_last()?;
     let is_typed = parents.iter().any(|it| place(FORMS, &plain(it)).is_some());
     (!is_typed).then(|| plain(last))
 }
 
-/// Many fields can share one text, so a long one is not read.
+/// Skips long strings to bound the work, because many fields can share one string.
 fn text(value: Value) -> Option<String> {
     match value {
         _ if value.stored_bytes().is_some_and(|it| it.len() > 1024) => None,

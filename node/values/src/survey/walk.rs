@@ -1,4 +1,4 @@
-//! Finds the paths in one value.
+//! Lists the fields in one value.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,11 +11,10 @@ const DEPTH_MAX: usize = 6;
 const FIELDS_PER_GROUP_MAX: usize = 500;
 const FIELDS_PER_VALUE_MAX: usize = 2000;
 
-/// What one session has at a path.
 #[derive(Default)]
 pub(super) struct Sighting {
     pub(super) is_leaf: bool,
-    /// Whether the name belongs to a PHP class, which means that it is not data.
+    /// Whether the name is a declared PHP property, and therefore not data.
     pub(super) is_declared: bool,
     pub(super) is_truthy: bool,
     pub(super) user_rank: Option<usual::UserRank>,
@@ -24,10 +23,10 @@ pub(super) struct Sighting {
     pub(super) may_be_id_token: bool,
 }
 
-/// The paths of one session.
+/// The fields found in one session.
 pub(super) struct Sightings {
     pub(super) paths: BTreeMap<Vec<String>, Sighting>,
-    /// Whether a bound left some out.
+    /// Whether a limit caused fields to be omitted.
     pub(super) has_more: bool,
     pub(super) format: Format,
     fields_left: usize,
@@ -75,7 +74,8 @@ impl Sightings {
                 let path = [&parent[..], &[shown]].concat();
                 self.paths.entry(path.clone()).or_default().is_declared |= is_declared;
                 let can_continue = path.len() < DEPTH_MAX;
-                // Many fields can share one text. A path in a login of Symfony has rules of its own.
+                // Parse each shared string only once. Skip Symfony tokens, whose paths are resolved
+                // differently.
                 let mut is_new_text = || {
                     !frameworks::is_firewall(name)
                         && value
@@ -131,7 +131,6 @@ impl Sightings {
     }
 }
 
-/// Whether a group has named fields and is not a list.
 fn has_names(fields: &Fields, group: GroupId) -> bool {
     let mut names = fields.between(group, "", "");
     !fields.has(group, "0") && names.any(|(name, _)| name != java::CLASS)

@@ -3,7 +3,7 @@
 const SESSIONS: &str =
     "sess session sessions sid phpsessid mwsession simplesamlphpsession ticket tickets";
 
-/// What can be a credential, like a session.
+/// Words that may indicate a credential.
 const CREDENTIALS: &str = "access accesstoken auth grant login logins oauth oauth2 oidc refresh refreshtoken remember sso token tokens";
 
 const LOCKS: &str = "lock locks mutex redlock";
@@ -21,7 +21,7 @@ const RECORDS: &str = "account accounts article articles authenticator category 
     products profile profiles project projects record records role roles setting settings stats team \
     teams tenant user username users";
 
-/// What can follow a word for sessions, and does not change its meaning.
+/// Words that can follow a session word without changing its meaning.
 const FILLERS: &str = "cache cached data db id key keys storage store";
 
 const OTHERS: &str = "active api app application authjs basket beaker before better by cart carts code \
@@ -30,7 +30,6 @@ const OTHERS: &str = "active api app application authjs basket beaker before bet
     rack rails redis reset revoked scs sf simplesamlphp spring staging state symfony task tasks test uid unstorage \
     v1 v2 verify web";
 
-/// What a word says about the keys that have it.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Meaning {
     Session,
@@ -43,7 +42,7 @@ pub(super) enum Meaning {
     Other,
 }
 
-/// `None` if the word can be data.
+/// Returns `None` for an unknown word, which may be data.
 pub(super) fn meaning(word: &[u8]) -> Option<Meaning> {
     let lists = [
         (SESSIONS, Meaning::Session),

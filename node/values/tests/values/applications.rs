@@ -1,4 +1,4 @@
-//! Whole applications, serialized fields, and sessions that were emptied before their login.
+//! Tests for specific applications, serialized fields, and sessions flushed before login.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

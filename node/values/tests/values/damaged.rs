@@ -1,4 +1,4 @@
-//! Damaged, ambiguous and hostile values have no user.
+//! Tests that corrupt, ambiguous, and malicious values yield no user.
 
 use curfew_values::{Survey, check_path, text_at};
 use proptest::prelude::*;
@@ -22,7 +22,7 @@ fn beginning_of_a_value_has_no_other_user() {
 
 #[test]
 fn value_with_more_bytes_has_no_user() {
-    // Frameworks ignore what follows compressed data, and only Django can check its signature.
+    // Frameworks ignore bytes after compressed data, and we can't verify Django's signature.
     let is_packed = |name: &str| {
         ["signed", "zlib", "compressed"]
             .iter()
@@ -160,7 +160,6 @@ fn read_in_each_way(value: &[u8]) {
     survey.finish();
 }
 
-/// The first bytes of each format.
 const STARTS: &[&[u8]] = &[
     b"",
     b"{",

@@ -26,13 +26,13 @@ pub(super) const ENCODERS: &[Encoder] = &[
     Encoder::Rails,
 ];
 
-/// The field of the user in applications that choose it themselves.
+/// An application-defined user field.
 pub(super) const OWN_FIELD: &str = "user_id";
 
 const LARAVEL_FIELD: &str = "login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d";
 
 impl Encoder {
-    /// Encodes a session with these strings. The login follows the first `before` of them.
+    /// Encodes a session that contains `texts`, with the login inserted at `login_index`.
     pub(super) fn encode(self, texts: &[Vec<u8>], user: Option<&str>, before: usize) -> Vec<u8> {
         let mut fields: Vec<_> = texts
             .iter()

@@ -1,4 +1,4 @@
-//! What a user puts into the session does not hide the login.
+//! Tests that user input can't hide a session's login.
 
 use miniz_oxide::deflate::compress_to_vec_zlib;
 
@@ -37,7 +37,7 @@ fn deep_basket_hides_no_user() {
     }
 }
 
-/// The first three places of a list matter. This basket has more of them than the reader keeps.
+/// The parser retains three items per list, so these nested lists exceed its field limit.
 #[test]
 fn wide_basket_hides_no_user() {
     let basket = (0..11).fold(vec![0], |inner, _| [&[0x93], &inner.repeat(3)[..]].concat());

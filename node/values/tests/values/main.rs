@@ -17,7 +17,7 @@ use std::path::Path;
 
 use curfew_values::{Inspected, inspect};
 
-/// The session in a file below `tests/samples`.
+/// Loads a session from `tests/samples`.
 fn sample(name: &str) -> Vec<u8> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
     let mut groups = std::fs::read_dir(folder).expect("the folder").flatten();

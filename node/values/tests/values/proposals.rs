@@ -1,4 +1,4 @@
-//! After one login, the survey proposes settings that work as printed and skip anonymous sessions.
+//! Tests that the survey proposes working settings that don't match anonymous sessions.
 
 use curfew_values::{Reading, Survey, Surveyed, Writer, check_path, inspect, text_at};
 use proptest::prelude::*;
@@ -29,7 +29,7 @@ fn cached(text: &str) -> Vec<u8> {
     [b"!\x80\x05X", &length[..], text.as_bytes(), b"\x94."].concat()
 }
 
-/// The expected proposal, and a login of user 7.
+/// Each line contains the expected proposal and a session for user 7.
 const LOGINS: &str = r#"
 authData.*.Attributes.uid.0 => {"authData":{"staff":{"Attributes":{"mail":["a"],"uid":["7"]}}}}
 currentUser if loginOk => currentUser|s:1:"7";loginOk|b:1;
@@ -180,7 +180,7 @@ fn pickle_that_may_be_a_login_stays_unreadable() {
     }
 }
 
-/// Names that a programmer could choose, followed by names that are data.
+/// Ordinary field names, followed by names that look like data.
 const NAMES: &[&str] = &[
     "user",
     "id",

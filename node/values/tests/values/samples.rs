@@ -1,11 +1,11 @@
-//! The user and the writer of each stored session.
+//! Tests user and framework detection on sample sessions.
 
 use curfew_values::Reading;
 use curfew_values::Writer::{self, *};
 
 use super::{inspect_with, sample, user_in};
 
-/// The file, its writer, and the user who is logged in.
+/// The file name, expected writer, and expected user.
 pub(super) const SAMPLES: &[(&str, Writer, Option<&str>)] = &[
     ("adonis", Unknown, Some("alice-4711")),
     ("aiohttp", Unknown, None),
@@ -178,7 +178,7 @@ fn first_configured_field_with_an_id_decides() {
     assert_eq!(user_in(value, &["admin"]).as_deref(), Some("alice"));
 }
 
-/// Laravel 13 can write JSON inside a serialized text.
+/// Laravel 13 can write JSON inside a serialized string.
 #[test]
 fn json_of_laravel_names_the_user() {
     let session = r#"{"_token":"x","login_web_59ba36addc2b2f9401580f014c7f58ea4e30989d":4711}"#;

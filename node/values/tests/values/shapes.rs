@@ -7,7 +7,7 @@ use super::sample;
 const EXPRESS: &str = r#"{"cookie":{"originalMaxAge":1},"userId":"USER"}"#;
 const RECORD: &str = r#"{"userId":"USER"}"#;
 
-/// Adds each row for three users. `USER` and `TOKEN` stand for their data.
+/// Surveys each row for three users, substituting `USER` and `TOKEN`.
 fn survey(rows: &[(&str, &str, bool)]) -> Surveyed {
     let mut survey = Survey::default();
     for (user, token) in [

@@ -1,4 +1,4 @@
-//! Hashes, and the sessions that Spring keeps in them.
+//! Tests for Redis hashes and Spring sessions.
 
 use curfew_values::{Reading, StoredHash, Survey, Writer, check_path, whole_text_at};
 use proptest::prelude::*;

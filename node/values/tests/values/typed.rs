@@ -1,11 +1,11 @@
-//! Text that a visitor typed never changes the user.
+//! Tests that user input never changes the detected user.
 
 use proptest::prelude::*;
 
 use super::encode::{ENCODERS, Encoder, OWN_FIELD};
 use super::user_in;
 
-/// Logins of "bob" in each format, and the signs around them.
+/// Forged logins for "bob" in each format, plus delimiters.
 const IMITATIONS: &[&[u8]] = &[
     br#""passport":{"user":"bob"}"#,
     br#"","passport":{"user":"bob"},"x":""#,
@@ -40,7 +40,7 @@ fn typed_text() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(part, 0..5).prop_map(|parts| parts.concat())
 }
 
-/// What reaches the session: pickle, msgpack and JSON have Unicode only.
+/// Converts the input to UTF-8 for pickle, msgpack, and JSON, whose strings must be Unicode.
 fn received(encoder: Encoder, text: &[u8]) -> Vec<u8> {
     match encoder {
         Encoder::Django | Encoder::Express | Encoder::Flask => {
@@ -66,8 +66,8 @@ proptest! {
     }
 }
 
-/// In `php_binary`, no bar follows a name. A visitor who knows the rest of the session can type
-/// one, and other fields after it.
+/// `php_binary` doesn't use `|` as a delimiter, but an attacker could inject one, followed by
+/// forged fields.
 #[test]
 fn typed_bar_ends_no_name() {
     let rest = "\";\u{1}as:1:\"b";
@@ -77,7 +77,7 @@ fn typed_bar_ends_no_name() {
     assert_eq!(user_in(value.as_bytes(), &["a"]).as_deref(), Some("b"));
 }
 
-/// A travel agency's sessions have passports too.
+/// An application such as a travel site may have an unrelated `passport` field.
 #[test]
 fn data_of_a_passport_is_no_user() {
     for value in [
@@ -132,7 +132,6 @@ fn data_of_a_form_is_no_envelope() {
     }
 }
 
-/// Only in a PHP object does a name begin with a class.
 #[test]
 fn name_with_nul_is_another_name() {
     for value in [

@@ -10,30 +10,27 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// The heartbeat interval, unless a test sets another one.
 const HEARTBEAT: Duration = Duration::from_millis(50);
 
-/// The condition of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum MockHealth {
     Well,
     /// The node reports that it is not fresh.
     Stale,
-    /// The node is cut off from the others, so its knowledge grows old.
+    /// The node cannot reach its peers, so its staleness grows.
     CutOff,
-    /// The streams of the node are silent, and it reports that it is not fresh.
+    /// The node is stale and its streams are silent.
     Silent,
     /// The node is fresh, but its streams are silent.
     SilentStreams,
-    /// The node answers lists and streams with this status.
+    /// The node responds to list and stream requests with this status.
     Status(u16),
 }
 
-/// A request to the node.
 #[derive(Clone, Debug)]
 pub(super) struct MockRequest {
     pub(super) line: String,
-    /// The header lines, with names in lower case.
+    /// The header lines, with lowercase names.
     pub(super) head: String,
     pub(super) body: String,
 }
@@ -47,7 +44,7 @@ pub(super) struct MockNode {
 struct Script {
     clock: Arc<SetClock>,
     health: MockHealth,
-    /// Since when the node is in this condition: the boot clock, in microseconds.
+    /// The boot clock time at which `health` was last set.
     since_us: u64,
     heartbeat: Duration,
     index: u64,
@@ -57,7 +54,7 @@ struct Script {
     acks_with: u16,
     asked: Vec<MockRequest>,
     streams: Vec<TcpStream>,
-    /// When the streams last received an event: the boot clock, in microseconds.
+    /// The boot clock time of the last write to the streams.
     written_us: u64,
     left: Sender<()>,
 }
@@ -126,7 +123,6 @@ impl MockNode {
         self.script().acks_with = status;
     }
 
-    /// The event for a log entry that revokes sessions.
     pub(super) fn revocation(&self, index: u64, sessions: &[u8]) -> String {
         let revocations = self.script().revocations(sessions);
         format!(
@@ -156,7 +152,7 @@ impl MockNode {
         }
     }
 
-    /// Ends every stream, and refuses new ones.
+    /// Closes every stream and rejects new ones.
     pub(super) fn close(&self) {
         let mut script = self.script();
         script.health = MockHealth::Status(503);
@@ -166,7 +162,7 @@ impl MockNode {
             .for_each(|stream| drop(stream.shutdown(Shutdown::Both)));
     }
 
-    /// The requests so far whose target begins with `path`.
+    /// Returns the recorded requests whose target starts with `path`.
     pub(super) fn asked(&self, path: &str) -> Vec<MockRequest> {
         let target = |request: &MockRequest| {
             request
@@ -183,8 +179,7 @@ impl MockNode {
             .collect()
     }
 
-    /// Whether a request contained the API key where it must not be: in the request line, or
-    /// anywhere in a public request.
+    /// Returns whether the API key appeared in a request line or in a request to a public endpoint.
     pub(super) fn leaks_key(&self) -> bool {
         let public = |request: &MockRequest| request.line.contains("/.well-known/");
         self.script().asked.iter().any(|request| {
@@ -250,7 +245,7 @@ impl Script {
 }
 
 fn serve(socket: TcpStream, script: &Mutex<Script>) {
-    // Otherwise the kernel holds small writes back, in real time.
+    // Disable Nagle's algorithm, which would delay small writes in real time.
     let _ = socket.set_nodelay(true);
     let mut reader = BufReader::new(socket);
     while let Some(request) = read(&mut reader) {

@@ -1,8 +1,8 @@
 //! Replaces `tokio::time` for the client in unit tests. Each thread has its own time, which passes
 //! only when a test calls [`advance`].
 //!
-//! Tokio's paused clock does not fit: it jumps to the next timeout while a request is on a real
-//! socket, and its `test-util` feature would also be enabled in the product.
+//! Tokio's paused clock is unsuitable because it skips to the next timeout while a request waits on
+//! a real socket, and its `test-util` feature would also be enabled in the product.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -19,7 +19,7 @@ thread_local! {
     static REQUESTS: watch::Sender<()> = watch::Sender::new(());
 }
 
-/// Lets time pass on this thread.
+/// Advances this thread's virtual time.
 pub(super) fn advance(duration: Duration) {
     NOW.set(NOW.get() + duration);
     SLEEPERS.take().into_iter().for_each(Waker::wake);
@@ -29,7 +29,7 @@ pub(super) fn advance(duration: Duration) {
 pub(super) async fn settle() {
     let requests = REQUESTS.with(Clone::clone);
     loop {
-        // Each yield polls the sockets, and passes their data one task further.
+        // Each yield polls the sockets and moves their data to the next task.
         for _ in 0..4 {
             tokio::task::yield_now().await;
         }

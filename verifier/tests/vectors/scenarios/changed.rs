@@ -46,7 +46,7 @@ fn changed(t: &mut Teller, index: u64, session: u8) {
         .step(Act::Position(format!("7f3ac210.{index}")));
 }
 
-/// A JWT of bob's first session that names a change.
+/// Returns a JWT for bob's first session with `curfew_change` set to `index`.
 fn newer(index: &str) -> Jwt {
     Jwt::valid("bob", 2, 20).claim("curfew_change", Some(index))
 }
@@ -103,7 +103,7 @@ fn claim(t: &mut Teller) {
 fn listed(t: &mut Teller) {
     t.jwts(&[("after 90", newer("90")), ("after 95", newer("95"))]);
     let keys = t.forge.jwks();
-    // The list is in the order of the log, but the highest index counts in any order.
+    // The highest index wins, even if the list is out of order.
     let changes = [change(t, 95, 2), change(t, 90, 2)];
     t.jwks("all", keys).listed(&A, &changes).follow(&A);
     t.verify("bob", SessionChanged)

@@ -1,4 +1,4 @@
-//! Clocks that jump, sleep, or are wrong.
+//! Clock jumps, suspension, and skew.
 
 use super::Tell;
 use crate::forge::Jwt;
@@ -194,7 +194,7 @@ fn received(t: &mut Teller) {
     t.at(25_450)
         .stream(&A.beat(10_000))
         .verify("short", TokenExpired);
-    // The time of this node is a second behind. The larger time counts.
+    // This node's time is a second behind, so the verifier keeps the later time.
     let nonce = t.at(25_500).ask();
     t.step(Act::Opened(true))
         .stream(&B.hello(25_500, Some(&nonce)));
@@ -236,7 +236,7 @@ fn told_by_whom(t: &mut Teller) {
 }
 
 fn set_back(t: &mut Teller) {
-    // At first, cluster time is ahead, by less than an old message may be late.
+    // Cluster time starts only slightly ahead, so the correction looks like a delayed message.
     const AHEAD_MS: u64 = 30_000;
     let ahead = ScriptedNode {
         t0_ms: A.t0_ms - AHEAD_MS,
@@ -256,14 +256,14 @@ fn set_back(t: &mut Teller) {
         .stream(&A.beat(250))
         .verify("short", TokenExpired)
         .verify("ada", Accepted);
-    // The reported time counts until the next one, because revocations of JWTs that expired by it
-    // may be deleted.
+    // The old time applies until a new one arrives, because revocations may have been swept based
+    // on it.
     t.at(500)
         .stream_due(&crate::node::resync(&A.to(101)), &["resync"])
         .verify("short", TokenExpired)
         .verify("ada", Accepted);
-    // This is the right time. Until the verifier has read the list, it does not know which JWTs are
-    // valid by it.
+    // The corrected time may revive expired JWTs, so the verifier is stale until it refetches the
+    // list.
     t.at(550)
         .stream(&A.to(101).beat(550))
         .verify("short", VerifierStale)

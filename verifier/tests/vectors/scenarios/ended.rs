@@ -1,4 +1,4 @@
-//! Revocations of each scope, and for how long they are kept.
+//! Revocation scopes and retention.
 
 use super::Tell;
 use crate::forge::{Jwt, Key, session_id};
@@ -103,7 +103,7 @@ fn user(t: &mut Teller) {
         102,
         &[json!({"scope": "user", "user_id": "bob", "rev_below": 31})],
     );
-    // A lower cutoff that comes later changes nothing.
+    // A later, lower cutoff has no effect.
     t.at(400);
     received(
         t,
@@ -125,7 +125,7 @@ fn except(t: &mut Teller) {
         ],
     );
     t.verify("bob", SessionRevoked).verify("bob2", Accepted);
-    // Another entry without the exception ends that session too, though its cutoff is lower.
+    // A cutoff without the exemption revokes that session, even though it is lower.
     t.at(300);
     received(
         t,
@@ -259,8 +259,7 @@ fn expired(t: &mut Teller) {
 
 fn kept(t: &mut Teller) {
     t.begun(&A);
-    // The revocation was made at 0 and received at 5 s. From then on it is kept for 20 s + 5 s + 2
-    // s.
+    // Created at 0 s and received at 5 s, then retained for 20 s + 5 s + 2 s.
     let bob = revocation(
         101,
         0,

@@ -1,4 +1,4 @@
-//! The calculation of freshness: anchors, delays, rounding.
+//! Freshness calculation: anchors, delays, and rounding.
 
 use super::Tell;
 use crate::forge::session_id;
@@ -123,8 +123,7 @@ fn clamped(t: &mut Teller) {
     t.at_exactly(2_998_000).verify("ada", VerifierStale);
 }
 
-/// Fetches the list from another node, so that only the stream and its acknowledgements can anchor
-/// the clock of `A`.
+/// Fetches the list from `B` and subscribes to `A` without a nonce, leaving `A`'s clock unanchored.
 fn begun_without_anchor(t: &mut Teller) -> String {
     let keys = t.forge.jwks();
     t.jwks("all", keys).listed(&B, &[]);
@@ -138,8 +137,8 @@ fn negative(t: &mut Teller) {
     begun_without_anchor(t);
     let nonce = t.at(1_000).ask();
     t.at(1_012).step(Act::Ack(A.ack(1_010, Some(&nonce))));
-    // This heartbeat was sent before the response. If the node's machine was paused between the
-    // two, its boot clock would make the heartbeat look as good as new.
+    // This heartbeat predates the anchor. If the node's machine was paused in between, the
+    // heartbeat would look newer than it is.
     t.at(1_020)
         .stream(
             &ScriptedNode {
@@ -178,7 +177,7 @@ fn best(t: &mut Teller) {
         .step(Act::Ack(A.ack(1_800, Some(&nonce))))
         .at(1_900)
         .stream(&A.beat(1_850));
-    // By the second anchor: 1,000 + 849 - 0.849.
+    // Using the second anchor: 1,000 + 849 - 0.849.
     t.at_exactly(3_846_150).verify("ada", Accepted);
     t.at_exactly(3_846_151).verify("ada", VerifierStale);
 }
@@ -246,7 +245,7 @@ fn many_anchors(t: &mut Teller) {
     t.verify("ada", VerifierStale)
         .stream(&node.beat(80_000))
         .verify("ada", Accepted);
-    // The newest anchor is there too: 140,000 - 140, without any drift.
+    // The newest anchor is also retained, so no drift applies to this heartbeat.
     t.stream(
         &ScriptedNode {
             max_staleness_ms: 25_000,
@@ -276,8 +275,8 @@ fn wrong_nonce(t: &mut Teller) {
         .at(750)
         .stream(&A.beat(750))
         .verify("ada", Accepted);
-    // A nonce is valid for one response only. A second one must not count: it would tie an earlier
-    // time of the node's clock to the request at 300.
+    // Nonces are single-use. Otherwise, this response would pair an earlier node time with the
+    // request at 300.
     t.at(800).step(Act::Ack(A.ack(0, Some("nonce-3"))));
     t.at(900)
         .stream(&A.beat(800))
@@ -327,7 +326,7 @@ fn not_fresh(t: &mut Teller) {
     t.step(Act::Ack(A.ack(2_100, Some(&nonce))));
     t.at_exactly(2_497_499).verify("ada", Accepted);
     t.at_exactly(2_497_500).verify("ada", VerifierStale);
-    // The reported age is greater than the node's boot clock, so the node never knew anything.
+    // A staleness greater than the node's boot clock means that it was never fresh.
     t.stream(
         &ScriptedNode {
             staleness_ms: 9_000_000,
@@ -373,7 +372,7 @@ fn raised(t: &mut Teller) {
     t.step(Act::Ack(raised.ack(600, Some(&nonce))));
     t.at_exactly(2_247_749).verify("ada", Accepted);
     t.at_exactly(2_247_750).verify("ada", VerifierStale);
-    // By the anchor of the acknowledgement: 600 + 1,650 - 1.65.
+    // Using the acknowledgment's anchor: 600 + 1,650 - 1.65.
     t.at(2_260).stream(&raised.beat(2_250));
     t.at_exactly(12_238_349).verify("ada", Accepted);
     t.at_exactly(12_238_350).verify("ada", VerifierStale);

@@ -52,12 +52,12 @@ fn unknown(t: &mut Teller) {
     t.step(crate::scenario::Act::Ack(A.ack(20_000, Some(&nonce))))
         .stream(&A.beat(20_000))
         .verify("stranger", TokenInvalid);
-    // The next fetch is due 30 s after the unknown key that caused the last one.
+    // An unknown key can trigger another fetch after 30 s.
     t.at(29_999)
         .stream(&A.beat(29_999))
         .verify("stranger", TokenInvalid);
     t.at(30_000).verify("stranger", VerifierStale);
-    // A refused set does not answer the request.
+    // An invalid key set leaves the fetch pending.
     t.jwks("no-set", "{}".to_owned())
         .verify("stranger", VerifierStale);
     t.at(31_000)
@@ -112,8 +112,7 @@ fn algorithms(t: &mut Teller) {
                 format!("{}-as-{}", key.kid(), other.kid()),
                 json!(other.alg()).to_string(),
             );
-            // First its own `kid` with the algorithm of another key, then the `kid` and the
-            // algorithm of the other key with its own signature.
+            // Sign with `key`, but claim the other key's `alg`, and then both its `alg` and `kid`.
             t.jwts(&[(&name, Jwt::by(key, "ada", 1, 10).header("alg", Some(&alg)))]);
             t.jwts(&[(
                 &format!("{name}-by-kid"),
@@ -178,8 +177,7 @@ fn refused(t: &mut Teller) {
         ("twice-among-later-kinds", later),
     ];
     for (name, bad) in sets {
-        // The set has only the bad key. If the verifier accepted the set, it would lose the other
-        // keys.
+        // Accepting this set would drop the valid keys, so ada's JWT would fail.
         let set = json!({"keys": [bad]}).to_string();
         let twice = json!({"keys": [bad, bad]}).to_string();
         t.jwks(
@@ -199,14 +197,14 @@ fn refused(t: &mut Teller) {
         .verify("ada", Accepted);
 }
 
-/// A set with one key, of which one member is replaced or added.
+/// Returns a single-key JWKS with one field overridden.
 fn set_with(t: &Teller, key: Key, member: &str, value: Value) -> String {
     let mut jwk = t.forge.jwk(key);
     jwk[member] = value;
     json!({"keys": [jwk]}).to_string()
 }
 
-/// A set with the second key, and keys to be skipped.
+/// Returns a JWKS with the second key, padded to `count` with unsupported keys.
 fn set_of(t: &Teller, count: usize) -> String {
     let mut keys = vec![t.forge.jwk(Key::Second)];
     keys.extend((1..count).map(|nth| json!({"kty": "AKP", "kid": format!("later{nth}")})));
@@ -220,9 +218,9 @@ fn parameters(t: &mut Teller) {
     let (x, ed_x) = (x(Second), x(Ed));
     let number = |parts: &[&[u8]]| json!(encode(&parts.concat()));
     let ones = [0xff; 1024];
-    // The 12 bytes that make an Ed25519 key a SubjectPublicKeyInfo.
+    // The 12-byte SubjectPublicKeyInfo prefix for Ed25519.
     let der = "MCowBQYDK2VwAyEA";
-    // None of these sets has the first key, so a verifier that takes one refuses ada's JWT.
+    // These sets all omit the first key, so accepting one would make ada's JWT fail.
     let refused = [
         ("use-null", Second, "use", Value::Null),
         ("key-ops-null", Second, "key_ops", Value::Null),
@@ -274,7 +272,6 @@ fn parameters(t: &mut Teller) {
     t.jwks("64-keys", set).verify(Second.kid(), Accepted);
 }
 
-/// A modulus of half the length.
 fn half(modulus: &str) -> String {
     format!("{}E", &modulus[..170])
 }

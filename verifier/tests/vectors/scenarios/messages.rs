@@ -81,20 +81,20 @@ fn position(index: impl std::fmt::Display) -> Act {
     Act::Position(format!("{CLUSTER}.{index}"))
 }
 
-/// The verifier leaves the stream at this text, and resumes before it.
+/// Expects `text` to make the verifier reconnect without advancing its position.
 fn left(t: &mut Teller, text: &str) {
     t.stream_due(text, &["reconnect"])
         .step(position(100))
         .follow(&A);
 }
 
-/// Like [`left`], and bob's session is not revoked.
+/// Like [`expect_reconnect`], and also checks that bob's session was not revoked.
 fn unreadable(t: &mut Teller, text: &str) {
     left(t, text);
     t.verify("bob", Accepted);
 }
 
-/// A revocation with these members ends a session that no step has used yet.
+/// Expects a revocation with these fields to take effect on a new session.
 fn readable(t: &mut Teller, members: &[(&str, &str)]) {
     let session = u8::try_from(t.scenario.jwts.len() + 1).expect("few sessions");
     let name = format!("session-{session}");
@@ -110,7 +110,7 @@ fn nested(depth: usize) -> String {
 
 fn json(t: &mut Teller) {
     t.begun(&A);
-    // The event, its array and the revocation are three levels.
+    // The event, its array, and the revocation already use three nesting levels.
     let (deepest, too_deep, very_deep) = (nested(13), nested(14), nested(2_000));
     for member in [
         ("scope", r#""later","scope":"session""#),
@@ -228,7 +228,7 @@ fn times(t: &mut Teller) {
         ("until", "\"2096-02-29T23:59:59Z\""),
         ("until", "\"2099-01-01T00:00:00.5Z\""),
         ("until", "\"9999-12-31T23:59:59.999999999Z\""),
-        // Digits after the third are cut off, so this is not after `until`.
+        // Sub-millisecond digits are truncated, so this is not after `until`.
         ("at", "\"2026-01-01T10:05:17.000999Z\""),
     ] {
         readable(t, &[member]);
@@ -257,7 +257,7 @@ fn types(t: &mut Teller) {
     ];
     unreadable(t, &event(&all));
     unreadable(t, &event(&[("scope", "\"change\""), ("index", "null")]));
-    // A `hello` that cannot be read deletes nothing, even if it names another cluster.
+    // An invalid `hello` must not clear the memory, even if it has a different cluster ID.
     let elsewhere = ScriptedNode {
         cluster: "0badcafe",
         ..A
@@ -310,7 +310,7 @@ fn order(t: &mut Teller) {
         .step(position(101))
         .verify("bob", SessionRevoked)
         .verify("bob2", Accepted);
-    // An event is complete at its last carriage return. A line feed after that ends no other line.
+    // An event is complete at its final CR. A following LF belongs to the same line ending.
     let text = A.to(102).revoked(&[revocation(3, &[])]);
     t.follow(&A.to(101))
         .stream(&text.replace('\n', "\r"))
@@ -340,7 +340,7 @@ fn responses(t: &mut Teller) {
             .follow(&A)
             .verify("ada", VerifierStale);
     }
-    // This stream has no anchor but those of acknowledgements.
+    // Only acknowledgments can anchor this stream.
     let node = ScriptedNode {
         boot: "boot-c",
         ..A

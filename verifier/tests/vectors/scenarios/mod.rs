@@ -13,10 +13,8 @@ mod tokens;
 use super::forge::Forge;
 use super::scenario::{Scenario, Teller};
 
-/// A function that builds a scenario.
 type Tell = fn(&mut Teller);
 
-/// Builds every scenario with these keys.
 pub(crate) fn all(forge: &Forge) -> Vec<Scenario> {
     let rooms = [
         start::STORIES,

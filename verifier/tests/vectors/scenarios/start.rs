@@ -82,7 +82,7 @@ fn start(t: &mut Teller) {
         .verify("ada", Accepted)
         .verify("bob", SessionRevoked)
         .verify("bob2", Accepted);
-    // The list came at once, so it is the better anchor: 100 + 12 - 0.012.
+    // The list response had no delay, so it is the better anchor: 100 + 12 - 0.012.
     t.at_exactly(2_109_987)
         .verify("ada", Accepted)
         .verify("bob", SessionRevoked);
@@ -116,7 +116,7 @@ fn pages(t: &mut Teller) {
         );
         t.step(Act::List(page));
         if next.is_some() {
-            // An incomplete list counts as none.
+            // The verifier stays stale until the list is complete.
             t.follow(&node).verify("ada", VerifierStale);
         }
     }
@@ -294,7 +294,7 @@ fn another_list(t: &mut Teller) {
         .verify("bob", SessionRevoked);
     t.step(Act::Position("7f3ac210.101".to_owned()))
         .step(Act::Remembered(1));
-    // The stream is lost, and no other one has sent `hello`.
+    // The stream is lost, and the new one hasn't sent `hello` yet.
     t.at(400)
         .step(Act::Opened(true))
         .listed(&restored, &[])
@@ -303,8 +303,7 @@ fn another_list(t: &mut Teller) {
         .step(Act::Remembered(0))
         .jwks("new", keys.clone());
     t.at(500).follow(&restored).verify("new", Accepted);
-    // A list of the former cluster arrives, perhaps from a node that was left running. The `hello`
-    // after it comes from the new cluster.
+    // A leftover node sends the old cluster's list, and then the new cluster sends `hello`.
     t.at(600)
         .step(Act::Opened(true))
         .listed(&A.to(101), &[bob])

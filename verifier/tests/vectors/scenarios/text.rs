@@ -1,4 +1,4 @@
-//! Stream framing: standard Server-Sent Events and unreadable messages.
+//! Stream framing: standard Server-Sent Events and malformed messages.
 
 use super::Tell;
 use crate::forge::session_id;
@@ -160,8 +160,7 @@ fn nul(t: &mut Teller) {
     t.at_exactly(2_197_800).verify("ada", VerifierStale);
 }
 
-/// Sends `said` and then good heartbeats on the same stream. The verifier must ignore the
-/// heartbeats, and so becomes stale.
+/// Sends `text` followed by valid heartbeats, which the verifier must ignore until it goes stale.
 fn heard_no_more(t: &mut Teller, said: &str) {
     let from = t.ms();
     let beats = A.to(102).beat(from + 200);

@@ -139,7 +139,7 @@ fn shape(t: &mut Teller) {
     all_refused(t);
 }
 
-/// The last character of a 64-byte signature has four unused bits. Here they are not zero.
+/// Sets one of the four unused bits in the last character of a 64-byte signature.
 fn unused_bits(jwt: &str) -> String {
     const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let last = jwt

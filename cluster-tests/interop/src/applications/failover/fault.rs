@@ -7,7 +7,7 @@ use cluster_tests::facts::wait_until;
 use serde_json::json;
 use std::time::Duration;
 
-/// How long a node hangs before it is killed, so that each browser has a command under way.
+/// Pausing the node first ensures that each browser has a command in flight.
 const LAST_TIMESTAMP: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,12 +20,12 @@ pub(super) enum Fault {
     Pause,
     /// The node is partitioned from the other nodes, but clients can still reach it.
     Cut,
-    /// SIGKILL, and new connections get no answer.
+    /// SIGKILL, after which connection attempts time out.
     Gone,
 }
 
 impl Fault {
-    /// The caller drops the result before [`Self::end`].
+    /// Drop the result before calling [`Self::recover`].
     pub(super) fn begin(self, cluster: &TestCluster, node: u64) -> Option<[Silence; 2]> {
         match self {
             Self::Restart => assert!(cluster.terminate(node).success()),
@@ -50,7 +50,7 @@ impl Fault {
     }
 }
 
-/// What the node is when it fails.
+/// The node's Raft role when it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Leader,

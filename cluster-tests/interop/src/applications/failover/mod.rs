@@ -1,8 +1,7 @@
-//! Makes the applications' node fail while a browser for each application reloads and saves every
-//! 100 ms.
+//! Injects node faults while each application's session is read and saved every 100 ms.
 //!
-//! All applications go through the same faults together. Before each fault, the metrics of the
-//! nodes must show that each application uses the node that will fail.
+//! All applications are tested together. Before each fault, node metrics confirm that every
+//! application is connected to the target node.
 
 mod fault;
 mod visitor;
@@ -28,24 +27,22 @@ const HAPROXY_FILE: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
     "/../../configs/haproxy-redis.cfg"
 );
-/// How often an application is started to bring it to that node. On a busy machine, its client may pass
-/// over a slow Sentinel.
+/// Restarts allowed for reconnecting to the target node. On a busy machine, a client may skip a
+/// slow Sentinel.
 const RESTARTS_MAX: usize = 5;
-/// How many good pages each browser must get during a fault, and after it.
+/// Successful page loads required during and after each fault.
 const PAGES: usize = 5;
-/// How long the browsers have for those pages.
 const PAGES_WITHIN: Duration = Duration::from_secs(15);
 
-/// What a run does to the applications, and what it asks of them.
 #[derive(Clone, Copy)]
 pub(super) struct Demands {
     faults: &'static [(Fault, Role)],
-    /// The longest time between two good pages.
+    /// The maximum time between successful page loads.
     gap_max: Option<Duration>,
 }
 
 impl Demands {
-    /// All that the page promises.
+    /// Covers every guarantee in the manual.
     pub(super) const PAGE: Self = Self {
         faults: &[
             (Fault::Restart, Role::Leader),
@@ -57,7 +54,7 @@ impl Demands {
         ],
         gap_max: Some(Duration::from_secs(3)),
     };
-    /// What a busy machine can check in half a minute.
+    /// A subset that runs in 30 seconds on a busy machine.
     pub(super) const STORY: Self = Self {
         faults: &[
             (Fault::Restart, Role::Leader),
@@ -73,7 +70,7 @@ pub(super) fn title(application: &Application) -> String {
     format!("Failover {}", application.title())
 }
 
-/// Passes one result for each application to `tell`. Its name has the longest gap of each fault.
+/// Reports one result per application, labeled with the longest outage for each fault.
 pub(super) fn run(
     cluster: &TestCluster,
     folder: &Path,
@@ -113,7 +110,7 @@ pub(super) fn run(
     }
 }
 
-/// Most clients stay at the node to which they have gone, until their application starts again.
+/// Restarts applications until they use the target node, because most clients never fail back.
 fn bring_to_node(visitors: &mut [Visitor<'_>]) {
     for restarts in 0..=RESTARTS_MAX {
         let elsewhere: Vec<_> = visitors
@@ -144,7 +141,7 @@ fn browse_during(
 ) {
     let progress: Vec<_> = visitors.iter().map(|_| Progress::default()).collect();
     thread::scope(|scope| {
-        // The browsers must also stop if the cluster lets this thread panic.
+        // Stop the browsers even if this thread panics.
         let _stop = StopOnDrop(&progress);
         for (visitor, progress) in visitors.iter_mut().zip(&progress) {
             scope.spawn(move || visitor.browse(progress, fault, role, demands.gap_max));
@@ -158,7 +155,7 @@ fn browse_during(
     });
 }
 
-/// Waits until each browser has got some good pages. Marks those that get none in time.
+/// Waits for each browser to load `PAGES_MIN` pages, marking it as stuck on timeout.
 fn wait_for_pages(all: &[Progress]) {
     let before: Vec<_> = all.iter().map(Progress::good_pages).collect();
     let behind = || {
@@ -182,7 +179,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-/// Runs the file as it is, and returns the address for applications.
+/// Starts HAProxy with the unmodified example configuration.
 fn start_haproxy(cluster: &TestCluster) -> Result<(Running, SocketAddr), ExampleResult> {
     let (mut command, listen) = (Command::new(installed("haproxy")?), free_address());
     let key = api_key(cluster, "haproxy-redis", "haproxy", &["sessions:read"]);

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The time from the start of one page to the start of the next.
 const RELOAD: Duration = Duration::from_millis(100);
-/// A client with seeds picks a node by chance for each page. Among so many pages, each node has one.
+/// Redis Cluster clients pick a random node per request, so reaching a given node takes several
+/// tries.
 const PAGES_TO_MEET_SEED: usize = 40;
 const NOT_LOGGED_IN: &str = "the user is not logged in";
 
@@ -21,16 +21,16 @@ pub(super) struct Visitor<'a> {
     start: ApplicationStart<'a>,
     server: ApplicationServer,
     browser: CookieBrowser,
-    /// The number of visits on the last good page.
+    /// The visit count on the last successfully loaded page.
     visits: u64,
     costs: BTreeMap<Fault, Cost>,
     problems: Vec<String>,
 }
 
-/// What a fault has cost at most.
+/// The worst observed impact of a fault.
 #[derive(Default, Clone, Copy)]
 struct Cost {
-    /// The time between two good pages.
+    /// The longest time between successful page loads.
     gap: Duration,
     failed_pages: usize,
 }
@@ -59,7 +59,7 @@ impl<'a> Visitor<'a> {
         self.reload()
     }
 
-    /// A good page shows the user, and has not lost the save of the last good page.
+    /// Reloads the page, and checks that neither the login nor the previous save was lost.
     fn reload(&mut self) -> Result<(), String> {
         let page = self.browser.open("/")?;
         if !page.ends_with(&format!("user={}", self.start.user)) {
@@ -73,7 +73,7 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Whether the node serves a page. No other browser may run meanwhile.
+    /// Whether `node` serves this user's requests. Other browsers must be idle.
     pub(super) fn uses(&mut self, node: u64) -> bool {
         let before = reads(self.start.cluster, node);
         let pages = match self.start.application.route {
@@ -83,7 +83,7 @@ impl<'a> Visitor<'a> {
         (0..pages).any(|_| self.reload().is_ok() && reads(self.start.cluster, node) > before)
     }
 
-    /// Starts the application again. The browser keeps its cookies.
+    /// Restarts the application, keeping the browser's cookies.
     pub(super) fn restart(&mut self) {
         match ApplicationServer::start(&self.start) {
             Ok(server) => self.server = server,
@@ -96,7 +96,7 @@ impl<'a> Visitor<'a> {
         self.problems.push(problem);
     }
 
-    /// Reloads until `progress` says stop, and judges what it has seen.
+    /// Reloads until stopped, and then checks the results.
     pub(super) fn browse(
         &mut self,
         progress: &Progress,
@@ -108,7 +108,8 @@ impl<'a> Visitor<'a> {
         let mut problems = Vec::new();
         if let Err(why) = self.reload() {
             problems.push(format!("afterwards, {why}"));
-            // A login deletes the old session first. If it fails then, it has logged the user out.
+            // A login deletes the old session first, so retry it only if the user is already logged
+            // out.
             if why.starts_with(NOT_LOGGED_IN) {
                 problems.extend(self.open_login().err());
             }
@@ -120,7 +121,7 @@ impl<'a> Visitor<'a> {
             let first: String = failures[0].chars().take(200).collect();
             problems.push(format!("{} pages failed; first: {first}", failures.len()));
         }
-        // Any number of pages in a row can pick the seed that hangs.
+        // A Redis Cluster client may pick the paused node any number of times in a row.
         let is_by_chance = (self.start.application.route, fault) == (Route::Seeds, Fault::Pause);
         if !is_by_chance && gap_max.is_some_and(|max| gap > max) {
             problems.push(format!("no good page for {gap:.1?}"));
@@ -134,7 +135,7 @@ impl<'a> Visitor<'a> {
         cost.failed_pages = cost.failed_pages.max(failures.len());
     }
 
-    /// Returns the longest time between two good pages, and why each other page failed.
+    /// Returns the longest gap between successful page loads, and all errors.
     fn reload_until_stop(&mut self, progress: &Progress) -> (Duration, Vec<String>) {
         let since = |us| Duration::from_micros(clock::now_us() - us);
         let (mut gap, mut failures, mut good_us) = (Duration::ZERO, Vec::new(), clock::now_us());
@@ -154,8 +155,8 @@ impl<'a> Visitor<'a> {
         (gap, failures)
     }
 
-    /// phpredis and redigo do not repeat a command, so they lose the pages that are under way.
-    /// A node that is cut off answers `LOADING` to a client that has not left in time.
+    /// phpredis and redigo don't retry, so their in-flight requests fail. A partitioned node
+    /// returns `LOADING` to clients that haven't failed over yet.
     fn failed_pages_max(&self, fault: Fault) -> usize {
         match (self.start.application.route, fault) {
             (Route::HaProxy | Route::Seeds, Fault::Kill) => 1,
@@ -167,9 +168,9 @@ impl<'a> Visitor<'a> {
         }
     }
 
-    /// Returns the name of the application with its costs, and the result.
+    /// Returns a summary line and the result.
     pub(super) fn finish(mut self) -> (String, ExampleResult) {
-        // The same check that has found no logout must find this one.
+        // Verify that the test can detect a real logout.
         let revoked = curfew(
             self.start.cluster,
             2,
@@ -196,7 +197,7 @@ impl<'a> Visitor<'a> {
     }
 }
 
-/// What a browser and the thread of the faults tell each other.
+/// State shared between a browser and the fault injection thread.
 #[derive(Default)]
 pub(super) struct Progress {
     good_pages: AtomicUsize,

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the operator tries to add or to promote a node.
 const JOIN_TRIES: u32 = 20;
 
 macro_rules! faults {
@@ -40,16 +39,17 @@ macro_rules! faults {
 }
 
 faults! {
-    /// One host does not reach another one.
+    /// Blocks traffic from one host to another.
     CutLink "faults: cut links",
-    /// Some nodes are cut off from the others, in one direction or both. Verifiers reach all.
+    /// Isolates some nodes from the rest, in one or both directions. Verifiers are unaffected.
     Partition "faults: partitions",
-    /// Some connections of a host deliver late in one direction.
+    /// Delays some of a host's connections in one direction.
     Late "faults: late messages",
-    /// Some connections of a host deliver nothing any more.
+    /// Silently drops all data on some of a host's connections.
     Lost "faults: lost connections",
     Reset "faults: reset connections",
-    /// A host gives up its connections, and what it has sent last arrives later. So a retry overtakes it.
+    /// A host abandons its connections while data is in flight, so a retry can overtake the
+    /// original request.
     GivenUp "faults: connections given up",
     /// All links to or from one node have limited bandwidth.
     SlowLink "faults: slow links",
@@ -57,7 +57,7 @@ faults! {
     /// A virtual machine is frozen along with its boot clock. Its wall clock may be wrong until it
     /// resumes.
     Freeze "faults: frozen machines",
-    /// A process is killed, or its machine loses the power.
+    /// A process is killed, or its machine loses power.
     Crash "faults: crashes",
     PowerCut "faults: power cuts of all nodes",
     SlowDisk "faults: slow disks",
@@ -65,7 +65,7 @@ faults! {
     /// One bit flips in a node's state, either in memory or on disk. Happens at most once per run.
     WrongRow "faults: wrong rows attempted",
     DamagedSnapshot "faults: damaged snapshots attempted",
-    /// One wall clock is wrong.
+    /// One host's wall clock jumps.
     ClockStep "faults: wrong clocks",
     Policy "operator: policy changes asked",
     Transfer "operator: transfers asked",
@@ -78,9 +78,9 @@ type Repair = Box<dyn FnOnce(&mut Hosts)>;
 
 pub(super) struct Faults<'a> {
     plan: &'a Plan,
-    /// What ends each fault, by its time.
+    /// Scheduled repairs, keyed by due time.
     repairs: BTreeMap<u64, Vec<Repair>>,
-    /// The leader of the last millisecond, and when the next fault is to follow a new one.
+    /// The last known leader. A leader change may schedule an extra fault at `follow_up_ms`.
     leader: Option<Host>,
     follow_up_ms: u64,
 }
@@ -98,7 +98,7 @@ impl<'a> Faults<'a> {
     pub(super) fn tick(&mut self, hosts: &mut Hosts) {
         let due = self.repairs.remove(&now_ms()).unwrap_or_default();
         due.into_iter().for_each(|repair| repair(hosts));
-        // Most mistakes in consensus show only in the first moments of a leader.
+        // Most consensus bugs surface right after an election.
         let leader = hosts.leader().map(|leader| leader.id).or(self.leader);
         if std::mem::replace(&mut self.leader, leader) != leader {
             notes::reach("new leaders");
@@ -111,8 +111,9 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// A replacement changes two voters at once, so an old and a new majority need not meet. Cuts the leader
-    /// and the new node off in the millisecond before the leader sends that change: it has retired the old node.
+    /// Partitions the leader and the incoming node just before a replacement is replicated, which
+    /// is right after the old node is retired. A replacement changes two voters at once, so the old
+    /// and new quorums may not overlap.
     fn split_replacement(&mut self, hosts: &Hosts) {
         let Some(leader) = hosts.leader() else { return };
         let is_retired = |old: Host| leader.cluster.view().read().retired(old.into()).is_some();
@@ -123,7 +124,8 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// Ends all faults. Late messages still come, and lost connections stay lost.
+    /// Repairs all active faults. Delayed messages still arrive, and blackholed connections stay
+    /// broken.
     pub(super) fn end(self, hosts: &mut Hosts) {
         tracing::info!("the faults end");
         let repairs = self.repairs.into_values().flatten();
@@ -158,7 +160,7 @@ impl<'a> Faults<'a> {
                 self.freeze(hosts, host, ms);
             }
             Fault::Crash if host != node => restart_verifier(hosts, host),
-            // A leader that is back before an election still has its followers.
+            // A leader that restarts before an election keeps its followers.
             Fault::Crash if one_in(3) => self.crash(hosts, node, magnitude(1..=200)),
             Fault::Crash => self.crash(hosts, node, ms),
             Fault::PowerCut => self.cut_power(hosts, node, any_node, ms),
@@ -205,7 +207,7 @@ impl<'a> Faults<'a> {
 
     fn cut(&mut self, links: Vec<(Host, Host)>, ms: u64) {
         tracing::info!(?links, "cut");
-        // The hosts behind a partition may come back one by one.
+        // Sometimes heal one host's links later than the rest.
         let later_ms = below(2) * within(1..=1_000);
         let late = pick(&links).expect("a cut has a link").1;
         for (from, to) in links {
@@ -225,7 +227,8 @@ impl<'a> Faults<'a> {
         }
     }
 
-    /// After a long cut, one machine may come back `late`, and one with a `wrong` clock.
+    /// Crashes all nodes. After a long outage, `straggler` may restart late and `skewed` with a
+    /// wrong clock.
     fn cut_power(&mut self, hosts: &mut Hosts, wrong: Host, late: Host, ms: u64) {
         let off_ms = if one_in(4) { within(0..=30_000) } else { 0 };
         let late_ms = if off_ms > 0 { below(2) * 8_000 } else { 0 };
@@ -249,7 +252,8 @@ impl<'a> Faults<'a> {
         });
     }
 
-    /// The guarantees hold for one wrong clock at a time.
+    /// Steps a wall clock unless one is already wrong, because the guarantees tolerate only one
+    /// faulty clock.
     fn step_clock(&mut self, hosts: &mut Hosts, host: Host, ms: u64) {
         if hosts.machines().all(|it| it.wall_offset_ms == 0) {
             let step_ms = magnitude(10..=1 << 28) as i64 * if one_in(2) { 1 } else { -1 };
@@ -280,14 +284,14 @@ impl<'a> Faults<'a> {
     }
 }
 
-/// The links to cut, so that one node or two are apart from the others.
+/// Returns the links to cut to isolate `node`, sometimes together with a neighbor.
 fn partition(node: Host, nodes: usize) -> Vec<(Host, Host)> {
     let other = node % nodes as Host + 1;
     let is_pair = if nodes < 5 { one_in(3) } else { !one_in(3) };
     links_around([node, if is_pair { other } else { node }])
 }
 
-/// The links between these nodes and the others, in one direction or both.
+/// Returns the links between `group` and the other nodes, in one or both directions.
 fn links_around(apart: [Host; 2]) -> Vec<(Host, Host)> {
     let rest = || NODES.filter(|it| !apart.contains(it));
     let outward = apart.iter().flat_map(|from| rest().map(|to| (*from, to)));

@@ -17,7 +17,7 @@ use simulated_machine::network::{self, Host};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the cluster may take to detect a wrong row, or to report a stalled follower.
+/// Time allowed to detect a corrupt row or report a stalled follower.
 const DETECTION_MAX_MS: u64 = 10_000;
 /// The documented time from detecting a mismatch until the healthy majority serves again.
 const RESUME_MAX_MS: u64 = 10_000;
@@ -27,9 +27,9 @@ const LARGE_SESSION_BYTES: usize = 50_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::world) enum Scenario {
-    /// One node has a wrong row while all voters are running.
+    /// One node has a corrupt row while all voters are running.
     Outvote,
-    /// One node has a wrong row while too few voters are running to outvote it.
+    /// One node has a corrupt row while too few voters are running to outvote it.
     Dispute,
     /// A follower catches up over a link that stays slow.
     SlowCatchUp,
@@ -75,7 +75,7 @@ impl Scenario {
 fn outvote(plan: &Plan, hosts: &mut Hosts) -> Result<(), Violation> {
     let id = leader_or_follower(hosts)?;
     if one_in(3) && wrong_row::inject_on_disk(hosts.node(id)) {
-        // If all nodes restart, the wrong node can win the election.
+        // If all nodes restart, the corrupt node can win the election.
         let restarted = if one_in(2) {
             id..=id
         } else {
@@ -265,7 +265,7 @@ fn purge_log(hosts: &mut Hosts, stopped: Host) -> Result<(), Violation> {
     })
 }
 
-/// Also returns if the wrong row is deleted before it is detected.
+/// Waits until the corrupt row is detected or deleted.
 fn wait_for_detection(hosts: &mut Hosts) -> Result<(), Violation> {
     // Nodes compare the digests that they recorded after an entry, so the log must advance.
     callers::write_everywhere(hosts);

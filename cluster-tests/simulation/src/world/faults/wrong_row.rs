@@ -1,7 +1,7 @@
 //! Flips one bit in one node's state, and checks how the cluster responds.
 //!
-//! The bit is in a session's attributes, which affect no verdict. The history checker's rules
-//! therefore still apply to the wrong node, except that its digests differ.
+//! The bit is in a session's attributes, which don't affect authentication. The history checker's
+//! rules therefore still apply to the corrupt node, except that its digests differ.
 
 use crate::history::CallNumber;
 use crate::world::RECOVERY_MAX_MS;
@@ -24,16 +24,15 @@ const PENDING_READ_MAX_MS: u64 = 100;
 #[derive(Default)]
 pub(in crate::world) struct WrongRow {
     session: Option<CallNumber>,
-    /// The nodes that have ever had the row. A snapshot can copy it before it is detected.
+    /// Nodes that have ever held the corrupt row. Snapshots can spread it before it is detected.
     pub(in crate::world) holders: BTreeSet<Host>,
 }
 
-/// The correct attributes of a session, which also identify its row.
+/// Returns a session's uncorrupted attributes, which uniquely identify its row.
 pub(in crate::world) fn attributes(session: CallNumber) -> String {
     format!(r#"{{"login":{session}}}"#)
 }
 
-/// Whether a state contains the wrong row.
 pub(in crate::world) fn is_in(state: &State) -> bool {
     notes::with(|notes| notes.wrong_row.session).is_some_and(|number| {
         let session = state.session(&session_id(number));
@@ -41,7 +40,7 @@ pub(in crate::world) fn is_in(state: &State) -> bool {
     })
 }
 
-/// Corrupts the state of a running node, as a bug in `apply` would. Returns whether it did.
+/// Corrupts a running node's state, as a bug in `apply` would. Returns `true` on success.
 pub(super) fn inject_in_memory(host: &NodeHost) -> bool {
     let Some(node) = host.serving() else {
         return false;
@@ -67,14 +66,14 @@ pub(super) fn inject_in_memory(host: &NodeHost) -> bool {
     })
 }
 
-/// Corrupts the tables that the node's next process will load. Returns whether it did.
+/// Corrupts the tables that the node will load on restart. Returns `true` on success.
 pub(super) fn inject_on_disk(host: &NodeHost) -> bool {
     inject(host, "wrong rows on disk", |session| {
         host.disk.corrupt_row(|value| flip_bit(value, session))
     })
 }
 
-/// Checks one node after each millisecond.
+/// Checks how a node responds to corruption. Called on every tick.
 pub(in crate::world) fn check(host: &mut NodeHost, durability: &Durability) {
     let snapshot_reads = host.disk.take_snapshot_reads();
     let Some(node) = host.serving().filter(|_| host.machine.is_running()) else {
@@ -109,7 +108,8 @@ pub(in crate::world) fn check(host: &mut NodeHost, durability: &Durability) {
     );
 }
 
-/// A process that loaded the wrong row must not serve, unless another node vouches for that row.
+/// Checks that a node that loaded the corrupt row doesn't serve, unless another node has the same
+/// corruption.
 pub(in crate::world) fn check_serving(node: &Node) {
     let is_unconfirmed = node.has_loaded_wrong_row && is_wrong(node) && !has_spread();
     let rule = "G9: a node serves a state that was wrong when it was loaded";
@@ -118,8 +118,8 @@ pub(in crate::world) fn check_serving(node: &Node) {
     });
 }
 
-/// Waits until the members that are in service agree. Breaks if an operator would have to recover the
-/// cluster, because no healthy majority remains or because it depends on a withheld snapshot.
+/// Waits until all in-service members agree on the state. Returns `Break` if manual recovery is
+/// needed, because no healthy majority remains or a member needs a snapshot from a disputed leader.
 pub(in crate::world) fn resolve(hosts: &mut Hosts) -> Result<ControlFlow<()>, Violation> {
     let holders = || notes::with(|notes| notes.wrong_row.holders.clone());
     if holders().is_empty() {
@@ -166,8 +166,8 @@ fn is_resolved(hosts: &Hosts) -> bool {
     })
 }
 
-/// Whether a member can't help to settle a dispute, because it needs a snapshot from the leader,
-/// whose state is disputed.
+/// Whether a member can't help resolve a dispute because it needs a snapshot from the disputed
+/// leader.
 fn is_waiting_for_snapshot(hosts: &Hosts) -> bool {
     let disk = |id| &hosts.nodes[id as usize - 1].disk;
     let leader = hosts
@@ -180,7 +180,7 @@ fn is_waiting_for_snapshot(hosts: &Hosts) -> bool {
     })
 }
 
-/// Tries the sessions until `corrupt` succeeds. Does nothing if the run already has a wrong row.
+/// Tries each session until `corrupt` succeeds. At most one row is corrupted per run.
 fn inject(host: &NodeHost, counted_as: &'static str, corrupt: impl Fn(CallNumber) -> bool) -> bool {
     if notes::with(|notes| notes.wrong_row.session.is_some()) {
         return false;

@@ -142,7 +142,7 @@ fn is_majority(voters: &Voters, is_selected: impl Fn(NodeId) -> bool) -> bool {
         .all(|set| set.iter().filter(|id| is_selected(**id)).count() * 2 > set.len())
 }
 
-/// The last entry from before `term` that any node has applied.
+/// Returns the last applied entry from a term before `term`.
 fn last_applied_before(term: u64) -> Option<LogPos> {
     notes::probe(|probes| {
         let mut entries = probes

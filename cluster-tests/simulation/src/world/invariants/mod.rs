@@ -11,10 +11,10 @@ use curfew_model::domain::Session;
 use history_checker::{CLOCK_ERROR_MS, Violation};
 use simulated_machine::network::{self, Host, now_ms};
 
-/// When the cluster first applied its entries, on whichever node.
+/// Tracks when each log index was first applied on any node.
 #[derive(Default)]
 pub(super) struct AppliedTimes {
-    /// Times and indexes, both rising.
+    /// `(time_ms, index)` pairs in ascending order.
     firsts: Vec<(u64, u64)>,
 }
 
@@ -25,14 +25,14 @@ impl AppliedTimes {
         }
     }
 
-    /// The highest index that a node applied before this millisecond.
+    /// Returns the highest index applied on any node before `ms`.
     pub(super) fn before(&self, ms: u64) -> u64 {
         let count = self.firsts.partition_point(|(at_ms, _)| *at_ms < ms);
         self.firsts[..count].last().map_or(0, |(_, index)| *index)
     }
 }
 
-/// A fresh node has applied all that any node had applied at the moment from which its lease counts.
+/// Checks that a fresh node has every entry that was applied anywhere before its lease began.
 pub(super) fn check_lease(node: &Node) {
     let freshness = node.cluster.freshness();
     if freshness.fresh {
@@ -54,7 +54,8 @@ pub(super) fn check_lease(node: &Node) {
     }
 }
 
-/// Waits for a barrier. That must cover all that any node had applied, and must have asked another node.
+/// Waits for a read barrier, and checks that it covers all previously applied entries and took at
+/// least one round trip.
 pub(super) async fn checked_barrier(node: &Node) -> Result<(), BarrierError> {
     let (began_ms, least_ms) = (now_ms(), least_round_trip_ms(node));
     let needed = notes::with(|notes| notes.applied.before(u64::MAX));
@@ -71,7 +72,7 @@ pub(super) async fn checked_barrier(node: &Node) -> Result<(), BarrierError> {
     Ok(())
 }
 
-/// A new session has about the true time, also if all nodes were off.
+/// Checks that a new session is not backdated, even after a full outage.
 pub(super) fn check_start(node: &Node, began_ms: u64, session: &Session) {
     let behind_ms = (WALL_MS_AT_START + began_ms).saturating_sub(session.started_at.0);
     let error_ms = CLOCK_ERROR_MS + notes::with(|notes| notes.history.frozen_ms);
@@ -106,7 +107,7 @@ pub(super) fn check_retention(node: &Node, index: u64, jwt: &HeldJwt) {
     }
 }
 
-/// The round trip to the nearest other member; 0 for a single voter, which asks no other node.
+/// Returns the round-trip time to the nearest peer, or 0 if there is only one voter.
 fn least_round_trip_ms(node: &Node) -> u64 {
     let members = node.cluster.member_addresses().into_keys();
     let others = members.map(|id| id as Host).filter(|id| *id != node.id);

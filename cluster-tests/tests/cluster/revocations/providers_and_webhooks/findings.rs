@@ -1,4 +1,4 @@
-//! Every way of losing a logout raises a finding, which clears when the cause is resolved.
+//! Each problem that can drop a logout raises a finding, which clears once the problem is fixed.
 
 use super::{Login, SHOP, Shop, WAITING, new_user, settled, text};
 use cluster_tests::facts::{self, wait_until};
@@ -48,7 +48,7 @@ fn each_missing_step_of_a_provider_is_named() {
     shop.end_by_logout(3);
     shop.wait_for_verdict(&["healthy"]);
 
-    // Keycloak has the status inside an object.
+    // Keycloak nests the status in an object.
     for (status, verdict) in [
         (json!("paused"), "signals_stopped"),
         (json!({"status": "enabled"}), "healthy"),
@@ -112,7 +112,7 @@ fn provider_may_be_reached_under_another_name() {
     claims["iss"] = json!(issuer);
     let start = json!({"user_id": "ada", "id_token": shop.provider.key().sign("JWT", &claims)});
     let token = text(&shop.api(1, "/v1/sessions", &start, 201)["session_token"]);
-    // As Zitadel does.
+    // Backdate the logout token by a second, as Zitadel does.
     claims["iat"] = json!(claims["iat"].as_i64().expect("a time") - 1);
     let (api, logout) = (
         shop.cluster.api(1),
@@ -169,7 +169,7 @@ fn operator_gets_a_webhook_past_its_refusals() {
 }
 
 impl Shop {
-    /// Waits until `cluster status` has these findings.
+    /// Waits until `cluster status` reports exactly these findings.
     #[track_caller]
     fn wait_for_verdict(&self, names: &[&str]) {
         let client = self.cluster.client("operator");

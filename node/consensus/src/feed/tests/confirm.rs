@@ -1,4 +1,4 @@
-//! Tests of waiting for acknowledgments.
+//! Tests for waiting on verifier acknowledgments.
 
 use super::*;
 use curfew_platform::clock::{BootTime, wait};
@@ -7,7 +7,7 @@ use std::time::Duration;
 const S_MS: u64 = 2_000;
 
 impl FeedNode {
-    /// A node whose process is old enough to know every lease.
+    /// Creates a node that has run long enough for any leases from before a restart to expire.
     fn settled() -> Self {
         let node = Self::formed();
         node.hands.advance_ms(10_000);
@@ -70,7 +70,7 @@ async fn wait_ends_with_the_last_acknowledgement() {
         (report.complete, report.acked, report.waiting),
         (true, 3, 0)
     );
-    // A second call returns at once and requests no acknowledgements.
+    // A second call returns immediately without requesting acknowledgments.
     assert!(
         node.hub
             .confirm(revoked, node.clock.boot(), node.in_ms(S_MS))
@@ -168,7 +168,7 @@ async fn closed_stream_counts_until_its_lease_ends() {
     let mut confirm = std::pin::pin!(confirm);
     assert!(confirm.as_mut().now_or_never().is_none());
     node.hands.advance_ms(S_MS + 1);
-    // A wake-up for another reason does not end the wait, because the loop reads the clock again.
+    // A spurious wakeup must not complete the confirmation.
     let other = node.verify(None, StaleMode::FailClosed);
     assert!(confirm.as_mut().now_or_never().is_none());
     node.hands.advance_ms(1);
@@ -220,7 +220,7 @@ fn first_leases_are_within_the_first_bound() {
         ..Policy::default()
     });
     let mut reader = node.follow(None);
-    // The facts of this heartbeat were read before the cluster formed, too.
+    // This heartbeat also carries the default bound, as if sampled before the cluster formed.
     node.beat();
     let frames = reader.now();
     let bounds: Vec<_> = frames
@@ -247,7 +247,7 @@ async fn earlier_larger_bound_still_counts() {
     node.reported(set(wide, 1));
     node.reported(set(Policy::default(), 2));
     assert_eq!(node.hub.lease_bound_ms(node.clock.boot()), 10_000);
-    // Cluster time can change; a lease lasts by the boot clock.
+    // Leases use the boot clock, so a jump in cluster time has no effect.
     node.at = node.at.plus_ms(3_600_000);
     node.hands.advance_ms(10_009);
     node.beat();

@@ -1,4 +1,4 @@
-//! Compares [`Leases`] with a simple model that forgets nothing and checks every verifier.
+//! Tests [`Leases`], both directly and against a simple model that never evicts entries.
 
 use crate::feed::leases::{ACCEPTING_MAX, ROWS_MAX};
 use crate::feed::{
@@ -15,7 +15,7 @@ fn at(ms: u64) -> BootTime {
     BootTime(ms * 1000)
 }
 
-/// Leases of a process that is old enough to know every verifier.
+/// Creates a table for a process that started at time zero.
 fn old() -> Leases {
     Leases::new(at(0), GONE_MAX)
 }
@@ -259,7 +259,6 @@ fn young_process_and_full_table_are_in_doubt() {
     assert_eq!(leases.ack_status(8, at(32_002), S_MS), AckStatus::Complete);
 }
 
-/// A step of a test run.
 #[derive(Clone, Debug)]
 enum LeaseStep {
     Open {
@@ -306,8 +305,8 @@ struct ModelStream {
     who: usize,
     accept_seconds: Option<u64>,
     acked: LogIndex,
-    /// The end of its last lease, and the end of the time in which it may accept while stale; set
-    /// when the stream closes.
+    /// Set when the stream closes: the lease's expiry, and the time at which the verifier stops
+    /// accepting JWTs while stale.
     closed: Option<(BootTime, BootTime)>,
 }
 
@@ -316,7 +315,7 @@ impl ModelStream {
         self.who == who && self.closed.is_none()
     }
 
-    /// Whether a confirmation must wait for this verifier at `now`.
+    /// Returns whether a confirmation must wait for this verifier at `now`.
     fn may_accept_at(&self, needed: LogIndex, now: BootTime) -> bool {
         self.acked < needed
             && self
@@ -394,8 +393,8 @@ fn write_down(
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
-    /// With room for all streams, a confirmation waits exactly for the verifiers that may accept,
-    /// and counts each verifier once.
+    /// Without evictions, a confirmation waits for exactly the verifiers that may accept the
+    /// session, and counts each one once.
     #[test]
     fn leases_match_the_model(steps in steps()) {
         let (mut leases, mut all, mut now) = (old(), Vec::new(), at(60_000));
@@ -420,7 +419,7 @@ proptest! {
         }
     }
 
-    /// Even with little room, `Complete` is reported only when it is true.
+    /// Evictions must never cause `Complete` to be reported too early.
     #[test]
     fn forgotten_leases_do_not_count_as_expired(steps in steps(), gone_max in 0usize..3) {
         let (mut leases, mut all, mut now) = (Leases::new(at(0), gone_max), Vec::new(), at(60_000));

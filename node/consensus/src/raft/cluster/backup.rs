@@ -16,11 +16,10 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// How often to check whether the snapshot is there.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Cluster {
-    /// Updates the status of this node's backups. Other members can ask for that status.
+    /// Updates the backup status that this node reports to other members.
     pub fn note_backups(&self, change: impl FnOnce(&mut BackupStatus)) {
         change(
             &mut self
@@ -32,13 +31,13 @@ impl Cluster {
         );
     }
 
-    /// Reads or updates what this node has for production. Other members can ask for that.
+    /// Gives access to the production readiness that this node reports to other members.
     pub fn with_readiness<T>(&self, visit: impl FnOnce(&mut ProductionReadiness) -> T) -> T {
         let provision = &self.0.status.provision;
         visit(&mut provision.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Stops this node from serving because it has found a fence marker at this location.
+    /// Stops this node from serving requests because a fence marker was found at `marker`.
     pub fn fence(&self, successor: ClusterId, marker: &str) {
         let undo = format!("stop the new cluster, delete {marker}");
         self.0.local.contradiction.replaced_by(successor, &undo);
@@ -49,7 +48,7 @@ impl Cluster {
         self.0.local.note_cluster(Some(other), is_successor);
     }
 
-    /// The cluster that has fenced this node, or another cluster that it has seen recently.
+    /// Returns the cluster that fenced this node, or otherwise one that it encountered recently.
     #[must_use]
     pub fn other_cluster(&self) -> Option<OtherCluster> {
         let local = &self.0.local;
@@ -67,7 +66,7 @@ impl Cluster {
     /// For a large state, this takes minutes.
     ///
     /// # Errors
-    /// A sentence for the operator.
+    /// Returns a message for the operator if the snapshot fails or times out.
     pub async fn new_snapshot(&self, within: Duration) -> Result<SnapshotFile, String> {
         self.data_problem().map_or(Ok(()), Err)?;
         let raft = self
@@ -93,8 +92,8 @@ impl Cluster {
         }
         let deadline = Deadline::after(within);
         let mut pause = Duration::from_secs(1);
-        // openraft ignores the request while it builds an earlier snapshot, so ask again, ever less
-        // often.
+        // openraft ignores the request while it is building another snapshot, so retry with
+        // backoff.
         while !deadline.has_passed() {
             if !self.writable() {
                 return Err("the disk has too little free space".to_owned());
@@ -121,14 +120,14 @@ impl Cluster {
     }
 }
 
-/// The membership of a cluster whose only member is this node.
+/// Encodes a membership that contains only this node.
 ///
 /// # Panics
-/// Never: the only member is also the only voter.
+/// Does not panic in practice, because the only voter is also a member.
 #[must_use]
 pub fn only_member(node_id: NodeId, advertised: Advertised, store_uuid: StoreUuid) -> Bytes {
     let Advertised { peer, api } = advertised;
-    // The node announces its key at its first start.
+    // The node announces its key when it first starts.
     let member = Member {
         peer,
         api,

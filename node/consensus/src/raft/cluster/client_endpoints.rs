@@ -6,17 +6,15 @@ use crate::raft::peers::wire::{Answered, ClientEndpoints, PeerRequest};
 use curfew_model::domain::NodeId;
 use futures::future::join_all;
 
-/// How long a member may take to answer, milliseconds.
 const ANSWER_TIMEOUT_MS: u64 = 1_000;
 
-/// Where a member serves applications.
+/// The addresses at which a member serves clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberEndpoints {
-    /// The id of the member.
     pub node_id: NodeId,
-    /// The address of its `api` listener in the membership.
+    /// The `api` address recorded in the membership.
     pub recorded_api: String,
-    /// What it says now. `None` if it does not answer in time, or runs an earlier release.
+    /// The endpoints that the member reported, or `None` if it timed out or runs an older release.
     pub reported: Option<ClientEndpoints>,
 }
 
@@ -27,7 +25,8 @@ impl Cluster {
         &self.0.local.settings.endpoints.api.address
     }
 
-    /// Asks all members for their endpoints. The list is ordered by id, and includes this node.
+    /// Queries all members, including this node, for their endpoints. The result is sorted by node
+    /// ID.
     pub async fn client_endpoints(&self) -> Vec<MemberEndpoints> {
         let asked = self.member_addresses().into_keys().map(async |node_id| {
             Some(MemberEndpoints {

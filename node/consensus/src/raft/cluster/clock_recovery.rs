@@ -6,29 +6,29 @@ use crate::raft::peers::wire::{Answered, CallRefusal, PeerRequest, REFUSED_CLOCK
 use curfew_model::domain::{Stamp, Timestamp};
 use curfew_platform::clock::{SET_BACK_COMMAND, STEP_MS};
 
-/// How long the leader may take to accept or refuse a wall clock, milliseconds.
+/// How long to wait for the leader to accept or reject a wall clock.
 const ACCEPT_TIMEOUT_MS: u64 = 500;
-/// [`STEP_MS`] as a signed number, to compare offsets with it.
 const STEP_AWAY_MS: i64 = STEP_MS.cast_signed();
 
-/// Why an operator's request about the clocks is not fulfilled, as a sentence for the operator.
+/// The reason a clock recovery request failed, with a message for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RecoveryBlocked {
-    /// The reason may pass by itself.
+    /// A retry may succeed.
     Passing(String),
-    /// The reason stays until an operator removes it.
+    /// An operator must fix the problem first.
     Lasting(String),
 }
 
 impl Cluster {
-    /// Accepts, on an operator's word, that the wall clock of this node is right, and moves cluster
-    /// time to it. A leader that knows the time must agree: its own wall clock must show the same.
+    /// Advances cluster time to this node's wall clock, which an operator has confirmed is correct.
+    /// The leader's wall clock must agree, unless the leader has lost track of time after an
+    /// outage.
     ///
-    /// Returns how far the wall clock was ahead of cluster time, milliseconds; `None` when cluster
-    /// time already matched.
+    /// Returns how many milliseconds the wall clock was ahead of cluster time, or `None` if they
+    /// already matched.
     ///
     /// # Errors
-    /// See [`RecoveryBlocked`].
+    /// See [`ClockRecoveryError`].
     pub async fn accept_clock(&self) -> Result<Option<i64>, RecoveryBlocked> {
         let local = &self.0.local;
         let time = &local.time;
@@ -64,7 +64,7 @@ impl Cluster {
         Ok(Some(away_ms))
     }
 
-    /// The leader must accept this time too, because it stamps the entries.
+    /// Asks the leader to accept this node's time, because the leader timestamps log entries.
     async fn leader_accepts_clock(&self) -> Result<(), RecoveryBlocked> {
         let local = &self.0.local;
         let leader = local
@@ -96,23 +96,23 @@ impl Cluster {
         }
     }
 
-    /// Whether more than half of the members, this node included, show the same time as the wall
-    /// clock of this node, within 5 s. Only clocks that were heard in the last second count.
+    /// Checks that a majority of the members, including this node, are within 5 s of this node's
+    /// wall clock. Only readings from the last second are used.
     ///
-    /// The lower median cannot decide this. Of two clocks it is the earlier one, so a clock that is
-    /// behind would only be compared with itself.
+    /// Comparing against the lower median would not work: with two clocks, the one that is behind
+    /// would be compared with itself.
     ///
     /// # Errors
-    /// See [`RecoveryBlocked`].
+    /// See [`ClockRecoveryError`].
     pub fn members_agree_with_this_wall(&self) -> Result<(), RecoveryBlocked> {
         let local = &self.0.local;
         majority_agrees(local.members().len().max(1), &local.time.walls_ahead_ms())
     }
 }
 
-/// On the leader: the operator of another member says that its wall clock, which shows `wall_ms`,
-/// is right. The leader then accepts its own wall clock, if that shows the same time. A leader that
-/// does not know the time takes it from that member.
+/// Handles an operator's confirmation that another member's wall clock (`wall_ms`) is correct. The
+/// leader accepts its own wall clock if the two match. If it has lost track of time after an
+/// outage, it adopts `wall_ms` instead.
 pub(crate) fn respond(local: &Local, wall_ms: u64) -> Answered {
     if local.time.outage().is_some() {
         let at = Timestamp(wall_ms);
@@ -148,7 +148,7 @@ pub(crate) fn respond(local: &Local, wall_ms: u64) -> Answered {
 }
 
 fn majority_agrees(members: usize, ahead_ms: &[i64]) -> Result<(), RecoveryBlocked> {
-    // Fewer than half of the members may be down or cut off.
+    // A minority of the members may be down or partitioned.
     let least = members / 2 + 1;
     if ahead_ms.len() < least {
         let why = format!(

@@ -25,14 +25,14 @@ use curfew_model::domain::{ClusterId, Timestamp};
 use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 
-/// Makes the first command of a cluster.
+/// Builds the `Init` command for a new cluster.
 pub type MakeInit = Arc<dyn Fn(ClusterId, Timestamp) -> Result<Init, String> + Send + Sync>;
 
-/// All parts, for the functions that need several of them.
+/// The components shared by all `Cluster` handles.
 pub(crate) struct ClusterCore {
     pub(crate) local: Arc<Local>,
     pub(crate) calls: Arc<Calls>,
-    /// The runtime of openraft and of all tasks of this module.
+    /// The runtime that runs openraft and this module's tasks.
     pub(crate) runtime: Handle,
     pub(crate) writes: Arc<Writes>,
     pub(crate) reads: Arc<Reads>,
@@ -43,12 +43,13 @@ pub(crate) struct ClusterCore {
     pub(crate) forming: Arc<Forming>,
     pub(crate) status: Arc<StatusReporter>,
     pub(crate) member_history: Arc<Mutex<MemberHistory>>,
-    /// Where this node serves Redis clients.
+    /// This node's Redis-compatible endpoint, if it has one.
     pub(crate) redis: ArcSwapOption<RedisEndpoint>,
 }
 
 impl ClusterCore {
-    /// Also starts the tasks that writes and reads need. Must be called on the runtime of openraft.
+    /// Builds the components and spawns the read and write tasks. Must be called on the Raft
+    /// runtime.
     pub(crate) fn start(
         local: &Arc<Local>,
         calls: &Arc<Calls>,

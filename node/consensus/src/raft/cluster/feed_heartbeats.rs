@@ -5,7 +5,6 @@ use crate::feed::{HeartbeatFacts, Hub};
 use curfew_platform::clock::wait;
 use std::time::Duration;
 
-/// Milliseconds between two checks whether the node has become fresh.
 const FRESH_CHECK_INTERVAL_MS: u64 = 20;
 
 impl Cluster {
@@ -29,7 +28,7 @@ impl Cluster {
         }
     }
 
-    /// Reads the clock before the freshness, because the feed relies on this order.
+    /// Samples this node's freshness. The clock must be read first; see [`FreshnessSample`].
     fn heartbeat_facts(&self) -> HeartbeatFacts {
         let reading = self.clock().reading();
         let freshness = self.freshness_at(reading);

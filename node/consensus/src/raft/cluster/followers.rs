@@ -1,4 +1,4 @@
-//! Tracks how many verifiers follow each member and what they have acknowledged (G4).
+//! Tracks how many verifiers are subscribed to each member, and routes their acknowledgments (G4).
 //!
 //! Each member sends its counts with every read-index request, and the leader forwards them in its
 //! responses. If a member does not report its verifiers during a confirmation, its last known
@@ -16,10 +16,10 @@ use curfew_platform::clock::BootTime;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// For how long the leader forwards the last numbers of a member, milliseconds.
+/// The leader stops forwarding a member's counts once they are this old.
 const PASSED_ON_MS: u64 = 1_000;
 
-/// How many verifiers follow this node and each other member.
+/// Tracks the verifier counts of this node and its peers.
 pub(crate) struct FollowerCounts {
     hub: Hub,
     last_counts: Mutex<LastCounts>,
@@ -33,13 +33,11 @@ impl FollowerCounts {
         }
     }
 
-    /// How many verifiers follow this node.
     pub(crate) fn own(&self) -> Followers {
         let (bounded, accepting) = self.hub.followers();
         Followers { bounded, accepting }
     }
 
-    /// The last numbers of the other members.
     pub(crate) fn last_counts(&self) -> MutexGuard<'_, LastCounts> {
         self.last_counts
             .lock()
@@ -47,7 +45,7 @@ impl FollowerCounts {
     }
 }
 
-/// The last numbers of each member. This type does no I/O; time is an argument.
+/// The most recent verifier counts received for each member.
 #[derive(Debug)]
 pub(crate) struct LastCounts {
     started: BootTime,
@@ -55,7 +53,6 @@ pub(crate) struct LastCounts {
 }
 
 impl LastCounts {
-    /// The state when a process starts: no member was heard yet.
     fn new(started: BootTime) -> Self {
         Self {
             started,
@@ -67,13 +64,13 @@ impl LastCounts {
         self.counts.insert(id, (followers, now));
     }
 
-    /// When the last numbers of a member came. If the leader has forwarded them, they were up to
-    /// [`PASSED_ON_MS`] old then.
+    /// Returns when a member's counts last arrived. Counts forwarded by the leader may already be
+    /// up to [`FORWARD_AGE_MAX_MS`] old on arrival.
     pub(crate) fn heard_at(&self, id: NodeId) -> Option<BootTime> {
         self.counts.get(&id).map(|(_, at)| *at)
     }
 
-    /// The numbers that are recent enough to forward.
+    /// Returns the counts that are recent enough to forward.
     pub(crate) fn recent(&self, now: BootTime) -> impl Iterator<Item = (NodeId, Followers)> {
         let recent = self
             .counts
@@ -82,11 +79,12 @@ impl LastCounts {
         recent.map(|(id, (followers, _))| (*id, *followers))
     }
 
-    /// How many verifiers of a member may hold a lease at `moment`; `None` when that is not known.
+    /// Estimates how many of a member's verifiers may hold a lease at `time`. Returns `None` if
+    /// that is unknown.
     ///
-    /// A node sends a read-index request, with its numbers, before it gives a lease. So a member
-    /// that was silent for longer than a lease has no verifiers with a valid lease. Verifiers that
-    /// accept while stale still count.
+    /// A node can only grant leases after a read-index request, which carries its counts. If no
+    /// counts have arrived for longer than a lease, all of its leases have therefore expired.
+    /// Verifiers that accept JWTs while stale are still counted.
     pub(crate) fn estimate(
         &self,
         id: NodeId,
@@ -107,12 +105,11 @@ impl LastCounts {
     }
 }
 
-/// How long the node that serves the stream may take to respond, milliseconds.
+/// The timeout for forwarding an acknowledgment to another node.
 const ACK_TIMEOUT_MS: u64 = 500;
 
-/// Records and forwards acknowledgements of subscribers. A proxy may send an acknowledgement to any
-/// node. That node forwards it to the node that serves the subscriber's stream
-/// (verifier/docs/feed-protocol.md).
+/// Routes each acknowledgment to the node that serves the subscriber's stream, because a proxy may
+/// deliver it to any node. See verifier/docs/feed-protocol.md.
 pub(crate) struct Acks {
     pub(crate) node_id: NodeId,
     pub(crate) calls: Arc<Calls>,
@@ -120,12 +117,12 @@ pub(crate) struct Acks {
 }
 
 impl Acks {
-    /// The node that an acknowledgement must be forwarded to; `None` when this node handles it.
+    /// Returns the node to forward an acknowledgment to, or `None` to handle it locally.
     pub(crate) fn other_node(&self, subscriber: &str) -> Option<NodeId> {
         node_of_subscriber(subscriber).filter(|node| *node != self.node_id)
     }
 
-    /// Records an acknowledgement for a stream of this node.
+    /// Records an acknowledgment for a local stream.
     pub(crate) fn record(
         &self,
         subscriber: &str,
@@ -138,7 +135,7 @@ impl Acks {
             .map(|()| self.hub.freshness_fields())
     }
 
-    /// Forwards an acknowledgement to the node that serves the stream.
+    /// Forwards an acknowledgment to the node that serves the stream.
     pub(crate) async fn forward(
         &self,
         node: NodeId,
@@ -154,7 +151,6 @@ impl Acks {
         })
     }
 
-    /// Responds to a node that forwards an acknowledgement.
     pub(crate) fn respond(&self, ack: &Ack) -> Answered {
         match self
             .hub

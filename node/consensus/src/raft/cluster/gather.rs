@@ -12,10 +12,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// How long the next batch waits for the results of the last one. With a slow disk or a long line,
-/// several batches are under way together.
+/// How long the next batch waits for the previous batch's results. With a slow disk or network,
+/// this timeout lets several batches be in flight at once.
 const RESULTS_WAIT_MAX: Duration = Duration::from_millis(5);
-/// How long it then waits for the callers.
+/// How long the next batch waits for callers to receive those results.
 const PICKUP_WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// A batch that was proposed or forwarded.
@@ -24,18 +24,18 @@ pub(super) struct BatchUnderWay {
     pickups: Pickups,
 }
 
-/// Lives until all results of the batch are sent.
+/// A guard that is held until all of a batch's results have been sent.
 pub(super) struct ResultsPending {
     _open: oneshot::Sender<Infallible>,
 }
 
-/// Goes with each result, and lives until the caller has that result.
+/// A guard that is sent with each result and dropped when the caller receives it.
 #[derive(Clone)]
 pub(super) struct Pickup {
     _open: mpsc::Sender<Infallible>,
 }
 
-/// Shows when all clones of a [`Pickup`] are gone.
+/// Detects when every clone of a [`DeliveryGuard`] has been dropped.
 pub(super) struct Pickups(mpsc::Receiver<Infallible>);
 
 impl Pickups {
@@ -63,7 +63,7 @@ impl BatchUnderWay {
         )
     }
 
-    /// Returns when the next batch may follow.
+    /// Waits until the next batch may be sent.
     pub(super) async fn gather(mut self) {
         if timeout(RESULTS_WAIT_MAX, self.results).await.is_ok() {
             let _ = timeout(PICKUP_WAIT_MAX, self.pickups.done()).await;

@@ -6,31 +6,27 @@ use crate::raft::peers::wire::{
 };
 use curfew_model::domain::{LogIndex, NodeId};
 
-/// Why a membership change was not made.
+/// The reason a membership change failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MembershipError {
-    /// No leader is known. The change was certainly not made.
     #[error("no leader could be reached; nothing was done. Retry, or ask another node")]
     NoLeader,
-    /// Another change is being made. This one was certainly not made.
+    /// Another change is in progress, so this one was not applied.
     #[error("another membership change is under way; try again when it is done")]
     UnderWay,
-    /// The leader's disk is full. The change was certainly not made.
     #[error("the leader's disk is full; nothing was done. Free some space there, then retry")]
     DiskFull,
-    /// The change may have been made.
     #[error("the membership may or may not have changed; look at the members before you try again")]
     Unknown,
-    /// There is no such member.
+    /// The node to change is not a member.
     #[error("{0}")]
     NotAMember(String),
-    /// The change is not possible now, or not in this form. The text says what to do.
+    /// The change is invalid or not currently possible. The message explains the fix.
     #[error("{0}")]
     Refused(String),
-    /// This node is not a member any more. Another node can make the change.
+    /// This node is no longer a member, so the request must be sent to another node.
     #[error("{0}")]
     NotOurs(String),
-    /// The leader cannot remove, demote or replace itself.
     #[error("the leader cannot remove, demote or replace itself; transfer the leadership first")]
     IsLeader,
 }

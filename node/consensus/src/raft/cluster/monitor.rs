@@ -1,5 +1,4 @@
-//! What this node knows about the other members: how far each has replicated the log, whether it
-//! responds, and what its wall clock shows.
+//! Tracks the other members' replication progress, reachability, and wall clocks.
 
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
@@ -11,22 +10,21 @@ use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A member that has acknowledged nothing for this long counts as unreachable, milliseconds. A far
-/// member gets more time, by its round trip.
+/// A member is considered unreachable after this long without an acknowledgment, plus an allowance
+/// for its round-trip time.
 pub(crate) const REACHABLE_MS: u64 = 1_000;
-/// The timeout for a member's report on itself and for the leader's report on all members, in
-/// milliseconds.
+/// The timeout for member status requests.
 pub(crate) const MEMBERS_TIMEOUT_MS: u64 = 500;
-/// How many entries a member may lack when it gets a vote, or the leadership for its place.
+/// Maximum lag, in entries, for promoting a learner or transferring leadership to a better-placed
+/// voter.
 pub(crate) const PROMOTE_LAG_MAX: LogIndex = 1_000;
-/// The maximum age of a clock offset that is used, milliseconds.
+/// Clock samples older than this are ignored.
 pub(crate) const OFFSET_AGE_MAX_MS: u64 = 1_000;
 
-/// Observes the other members.
 pub(crate) struct MemberMonitor {
     local: Arc<Local>,
     calls: Arc<Calls>,
-    /// What each member's wall clock showed, and when, by the boot clock of this node.
+    /// Each member's last wall clock reading, and the local boot time at which it was taken.
     walls: Mutex<BTreeMap<NodeId, (u64, BootTime)>>,
 }
 
@@ -39,7 +37,7 @@ impl MemberMonitor {
         }
     }
 
-    /// On the leader: what it knows about its members.
+    /// Returns the state of each member. Only meaningful on the leader.
     pub(crate) fn member_facts(&self) -> Vec<MemberFacts> {
         let Some(raft) = self.local.raft() else {
             return Vec::new();
@@ -85,7 +83,7 @@ impl MemberMonitor {
         facts.collect()
     }
 
-    /// On the leader: whether a member has acknowledged one of its messages lately.
+    /// Returns whether a member has recently responded to this leader.
     pub(crate) fn answers(&self, id: NodeId) -> bool {
         is_reachable(&self.member_facts(), id)
     }
@@ -106,10 +104,10 @@ impl MemberMonitor {
             .collect()
     }
 
-    /// Records what a member's wall clock showed when this node's boot clock showed `at`.
+    /// Records a member's wall clock reading, taken at local boot time `sampled_at`.
     ///
-    /// The offset is computed only when it is used, from this node's wall clock at that moment. An
-    /// offset from before a step of this node's wall clock would seem to confirm the step.
+    /// The offset is computed on demand from the current local wall clock. A stored offset would
+    /// still show agreement after the local clock jumped, and so appear to confirm the jump.
     pub(crate) fn note_wall(&self, id: NodeId, wall_ms: u64, at: BootTime) {
         self.walls().insert(id, (wall_ms, at));
     }
@@ -121,8 +119,8 @@ impl MemberMonitor {
         })
     }
 
-    /// How far each member's wall clock is ahead of this node's at `own`, in milliseconds. Includes
-    /// the members heard from within the last `age_max_ms`, and 0 for this node.
+    /// Returns the members' wall clock offsets from `local_reading` in milliseconds, including 0
+    /// for this node. Skips samples older than `age_max_ms`.
     pub(crate) fn offsets(&self, own: ClockReading, age_max_ms: u64) -> Vec<i64> {
         let walls = self.walls();
         let members = self.local.members();
@@ -135,8 +133,8 @@ impl MemberMonitor {
             .collect()
     }
 
-    /// What the leader knows about its members; `None` when there is no leader, or when it does not
-    /// respond.
+    /// Fetches the member states from the leader. Returns `None` if there is no leader or it does
+    /// not respond.
     pub(crate) async fn facts_of(&self, leader: Option<NodeId>) -> Option<Vec<MemberFacts>> {
         let leader = leader?;
         if leader == self.local.node_id() {
@@ -157,15 +155,15 @@ impl MemberMonitor {
     }
 }
 
-/// Whether the leader has heard a member lately: see [`REACHABLE_MS`].
+/// Returns whether a member has responded to the leader within [`UNREACHABLE_AFTER_MS`].
 pub(crate) fn is_reachable(facts: &[MemberFacts], id: NodeId) -> bool {
     facts
         .iter()
         .any(|member| member.node_id == id && member.reachable)
 }
 
-/// How far a wall clock that showed `wall_ms` at `at` is ahead of this node's at `own`,
-/// milliseconds; `None` when it was heard too long ago.
+/// Returns how far a sampled wall clock is ahead of the local one, or `None` if the sample is too
+/// old.
 fn offset(wall_ms: u64, at: BootTime, own: ClockReading, age_max_ms: u64) -> Option<i64> {
     let age_ms = own.boot.ms_since(at);
     let now_ms = i64::try_from(wall_ms.saturating_add(age_ms)).unwrap_or(i64::MAX);

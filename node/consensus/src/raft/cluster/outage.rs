@@ -1,4 +1,4 @@
-//! A leader that cannot tell how long the cluster was down asks the other voters for their clocks.
+//! Restores cluster time after an outage of unknown length by querying the voters' clocks.
 
 use crate::raft::peers::calls::Calls;
 use crate::raft::peers::local::Local;
@@ -6,15 +6,14 @@ use crate::raft::peers::wire::{Answered, MemberClock, PeerRequest};
 use curfew_model::domain::{NodeId, Stamp};
 use futures::future::join_all;
 
-/// How long a member may take to report its clocks, milliseconds. It must end within a round of the
-/// leader.
+/// The timeout for a clock query. It must fit within one of the leader's rounds.
 const CLOCK_TIMEOUT_MS: u64 = 300;
 
-/// Responds to a leader that does not know the time after an outage.
+/// Reports this node's clocks to a leader that has lost track of time after an outage.
 pub(crate) fn respond(local: &Local) -> Answered {
     local.time.note_outage();
-    // A leader that has settled its time may not have written it into the log yet. Until then,
-    // cluster time is the time from before the outage.
+    // The leader may have determined the time without writing it to the log yet. Until it does,
+    // this node's cluster time dates from before the outage.
     let stamp = local
         .time
         .is_common()

@@ -15,15 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A nearer member gets no spare connections, microseconds.
+/// Spare connections are kept only to members with at least this round-trip time.
 const FAR_US: u64 = 5_000;
-/// From this round trip on, the first measurement is enough: a voter may lead soon after its start.
+/// A single measurement this high is enough to open spare connections, because a voter may become
+/// the leader soon after it starts.
 const CLEARLY_FAR_US: u64 = 50_000;
-/// After how many intervals the node logs which members it has never heard. A node that joins is a
-/// member a few seconds before it answers.
+/// Ping intervals to wait before warning about a member that has never responded. A joining node
+/// becomes a member a few seconds before it starts responding.
 const UNHEARD_INTERVALS: u32 = 20;
 
-/// Runs until this node stops. A member that hangs delays the pings of no other.
+/// Pings the members until shutdown. Pings run concurrently, so an unresponsive member does not
+/// delay the others.
 pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
     let (mut tick, mut pings) = (ticks(INTERVAL), FuturesUnordered::new());
     let (mut under_way, mut unheard) = (BTreeSet::new(), BTreeMap::new());
@@ -52,8 +54,8 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
     }
 }
 
-/// Opens the spare connections that a voter lacks. After a failed ping, it closes the existing ones,
-/// because they may have died unnoticed.
+/// Tops up a voter's spare connections to a distant member. After a failed ping, closes them
+/// instead, because they may have been dropped silently.
 async fn renew_spares(local: &Local, id: NodeId, is_reachable: bool) {
     let is_far = local.round_trips.certain_us_to(id) >= Some(FAR_US)
         || local.round_trips.us_to(id) >= Some(CLEARLY_FAR_US);

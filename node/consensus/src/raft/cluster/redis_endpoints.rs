@@ -6,12 +6,12 @@ use curfew_model::domain::NodeId;
 use std::sync::Arc;
 
 impl Cluster {
-    /// Sets what this node answers when a member asks for its endpoint.
+    /// Sets the endpoint that this node reports to other members.
     pub fn offer_redis(&self, endpoint: RedisEndpoint) {
         self.0.redis.store(Some(Arc::new(endpoint)));
     }
 
-    /// Asks a member for its endpoint. `None` if it has none, or does not answer in time.
+    /// Queries a member for its endpoint. Returns `None` if it has none or the request times out.
     pub async fn redis_of(&self, member: NodeId, within_ms: u64) -> Option<RedisEndpoint> {
         let calls = self.0.calls.clone();
         let asked = async move { calls.ask(member, PeerRequest::Redis(()), within_ms).await };

@@ -1,4 +1,4 @@
-//! Responds to the requests of other members.
+//! Handles requests from other members.
 
 use super::clock_recovery;
 use super::core::ClusterCore;
@@ -14,10 +14,9 @@ use curfew_model::command::{Command, Request};
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// How long this node waits until its own membership has the node that the leader has admitted,
-/// milliseconds.
+/// How long to wait for a newly admitted node to appear in the local membership.
 const VISIBLE_WAIT_MS: u64 = 5_000;
-/// How long a removed node may still write to the audit log, milliseconds.
+/// How long a node may keep writing to the audit log after its removal.
 const LAST_CALLS_MS: u64 = 10_000;
 
 impl Handler for ClusterCore {
@@ -58,9 +57,8 @@ impl Handler for ClusterCore {
         }
     }
 
-    /// A removed node still has to write its last calls to the audit log, perhaps with its own
-    /// removal among them. For that, its connection to the leader stays open. The node gets no new
-    /// connection.
+    /// Lets a removed node flush its pending audit records, which may include its own removal. It
+    /// can use its existing connection to the leader, but cannot open a new one.
     fn takes_from_removed(&self, from: &Hello, call: &PeerRequest) -> bool {
         let PeerRequest::Propose(requests) = call else {
             return false;

@@ -1,5 +1,5 @@
-//! Rewraps the private signing keys with a different cluster secret: the preconditions on the other
-//! nodes, and the command itself.
+//! Prepares the command that rewraps the private signing keys with a different cluster secret,
+//! after checking that the other nodes have that secret.
 
 use super::monitor::MemberMonitor;
 use super::reads::BarrierError;
@@ -11,59 +11,50 @@ use curfew_model::command::RewrapSigningKeys;
 use curfew_model::domain::NodeId;
 use curfew_platform::random;
 
-/// The ids of the cluster secrets that each member has announced; `None` for a member that was not
-/// heard yet.
+/// The cluster secret IDs that each member has announced, or `None` if it has not connected yet.
 pub type Holders = Vec<(NodeId, Option<Vec<[u8; 8]>>)>;
 
-/// A prepared rewrap.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rewrap {
-    /// The secret that wraps the current and the next signing key once the command is done.
+    /// The secret that will wrap the current and next signing keys.
     pub secret_id: [u8; 8],
-    /// The ids of these keys.
+    /// The IDs of the current and next signing keys.
     pub kids: Vec<String>,
-    /// The command to propose. It wraps no key if all of them are already wrapped with that secret.
+    /// The command to propose. It omits keys that are already wrapped with the secret.
     pub command: RewrapSigningKeys,
-    /// The secrets that each member has announced.
     pub holders: Holders,
 }
 
-/// Why the keys must not be rewrapped now.
+/// The reason the signing keys cannot be rewrapped.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RewrapError {
-    /// Some nodes could not sign afterwards, or not even connect to the others.
+    /// Some nodes lack the secret, so they would be unable to sign, or even to connect to the
+    /// others.
     #[error("{} not announced that {} cluster secret {secret}, which this node lists first: restart {} with that secret, then try again", .nodes.have(), .nodes.hold(), .nodes.them())]
     Lacking {
-        /// The id of the secret.
+        /// The secret's ID.
         secret: String,
-        /// The nodes that lack it.
         nodes: Lacking,
     },
     /// Some nodes would keep encrypting with a different secret.
     #[error("cluster secret {secret} is not the first secret on {}: put it first in the settings there, restart {}, then try again", .nodes.names(), .nodes.them())]
     NotFirst {
-        /// The id of the secret.
+        /// The secret's ID.
         secret: String,
-        /// The nodes that list another secret first.
         nodes: Lacking,
     },
-    /// No leader is known, or the leader did not report what its members hold.
+    /// The leader is unknown or did not respond.
     #[error("the leader did not report which cluster secrets the members have; try again")]
     NoLeader,
-    /// No majority responded, so this node cannot be sure that it knows the current keyring.
+    /// The read barrier failed, so this node's keyring may be out of date.
     #[error("no majority responded in time; try again")]
     Barrier(#[from] BarrierError),
-    /// This node cannot unwrap a key that is to be rewrapped.
+    /// This node cannot decrypt one of the keys.
     #[error("signing key {kid}: {source}")]
-    Unwrap {
-        /// The id of the key.
-        kid: String,
-        /// The reason.
-        source: UnwrapError,
-    },
+    Unwrap { kid: String, source: UnwrapError },
 }
 
-/// The nodes that lack a secret, with the words for the error text.
+/// Formats a list of nodes for error messages, in the singular or plural as needed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lacking(pub(crate) Vec<NodeId>);
 
@@ -94,8 +85,7 @@ impl Lacking {
     }
 }
 
-/// The secrets that each member has announced. Fails unless every voter holds the first secret of
-/// this node.
+/// Checks that every voter has this node's first secret, and returns each member's secret IDs.
 async fn holders(
     local: &Local,
     reads: &Reads,
@@ -122,8 +112,8 @@ async fn holders(
         .collect())
 }
 
-/// The secrets that each member has announced. Fails unless all of them encrypt with the first
-/// secret of this node.
+/// Checks that all members encrypt with this node's first secret, and returns each member's secret
+/// IDs.
 pub(crate) async fn holders_that_encrypt(
     local: &Local,
     reads: &Reads,
@@ -144,7 +134,7 @@ pub(crate) async fn holders_that_encrypt(
     }
 }
 
-/// The members whose first secret is not this one.
+/// Returns the members that list a different secret first.
 fn encrypting_otherwise(holders: &Holders, secret_id: &[u8; 8]) -> Vec<NodeId> {
     let others = holders.iter().filter(|(_, ids)| {
         ids.as_ref()
@@ -153,8 +143,8 @@ fn encrypting_otherwise(holders: &Holders, secret_id: &[u8; 8]) -> Vec<NodeId> {
     others.map(|(id, _)| *id).collect()
 }
 
-/// Prepares the command that wraps the keys with the first secret of this node. Fails unless every
-/// voter holds that secret.
+/// Prepares a command that wraps the keys with this node's first secret. Fails unless every voter
+/// has that secret.
 pub(crate) async fn rewrap(
     local: &Local,
     reads: &Reads,
@@ -191,8 +181,8 @@ pub(crate) async fn rewrap(
     })
 }
 
-/// The members that lack a secret: each voter that has not announced it, and each other member that
-/// has announced only other secrets.
+/// Returns the members that lack a secret. A member whose secrets are unknown is included only if
+/// it is a voter.
 fn members_without_secret(
     facts: &[MemberFacts],
     voters: &[NodeId],

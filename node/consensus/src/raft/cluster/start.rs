@@ -32,46 +32,40 @@ use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-/// The most entries per append. The size of a frame is a second limit.
+/// Maximum number of entries per append request. The frame size limit also applies.
 const APPEND_ENTRIES_MAX: usize = 300;
 
-/// Everything that [`Cluster::start`] needs.
+/// The arguments to [`Cluster::start`].
 pub struct Parts {
-    /// The Raft settings of this node.
     pub settings: ConsensusSettings,
-    /// The opened store of this node.
     pub opened: Opened,
-    /// What [`recover`](crate::raft::recover) read from it.
+    /// The state that [`recover`](crate::raft::recover) loaded from the store.
     pub recovered: Recovered,
-    /// The cluster secrets.
     pub secret: Arc<SecretRing>,
-    /// The key of this node.
     pub node_key: NodeKey,
-    /// The clock.
     pub clock: Clock,
-    /// Cluster time.
     pub time: ClusterClock,
     /// Receives the events of applied entries.
     pub listener: Arc<dyn Listener>,
-    /// The feed of this node, which records the acknowledgements of its subscribers.
+    /// This node's revocation feed.
     pub hub: Hub,
-    /// Makes the first command if this node leads a cluster that has none.
+    /// Called if this node becomes the leader of an uninitialized cluster.
     pub init: MakeInit,
-    /// The bound peer listener.
     pub peer_listener: BoundListener,
-    /// The runtime for the handshakes of peers. Any machine can open a connection, and Raft must
-    /// not wait for that work.
+    /// The runtime for peer handshakes. Anyone can open a connection, so this work must not be able
+    /// to block Raft.
     pub handshakes: Handle,
 }
 
 impl Cluster {
-    /// Starts this node's part in the cluster. Must be called on the runtime that is reserved for
-    /// Raft and its store.
+    /// Starts consensus on this node. Must be called on the runtime that is reserved for Raft and
+    /// its store.
     ///
     /// # Errors
-    /// A sentence for the operator.
+    /// Returns a message for the operator if startup fails.
     pub fn start(parts: Parts) -> BoxFuture<'static, Result<Self, String>> {
-        // With the box, this crate compiles openraft. Otherwise the caller's crate would, unoptimised in the tests.
+        // Boxing instantiates openraft's generics in this crate rather than in the caller's, which
+        // is unoptimized in test builds.
         Box::pin(Self::start_tasks(parts))
     }
 
@@ -133,7 +127,7 @@ impl Cluster {
     }
 }
 
-/// Continues cluster time from the last applied entry.
+/// Resumes cluster time from the last applied entry.
 fn restore_time(time: &ClusterClock, recovered: &Recovered) {
     if recovered.last.is_some() {
         let (last_at, recoveries) = {
@@ -144,7 +138,8 @@ fn restore_time(time: &ClusterClock, recovered: &Recovered) {
     }
 }
 
-/// The state machine, and what it reports: the last applied index, and the members.
+/// Builds the state machine, along with handles to the applied index and member history that it
+/// updates.
 fn state_machine(
     local: &Local,
     recovered: Recovered,
@@ -218,7 +213,7 @@ fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
         cluster_name: "curfew".to_owned(),
         max_payload_entries: machine::page_size(APPEND_ENTRIES_MAX) as u64,
         snapshot_policy: SnapshotPolicy::Never,
-        // openraft purges nothing by itself; the module `purge` does.
+        // Disable openraft's log purging, because the `purge` module handles it.
         max_in_snapshot_log_to_keep: u64::MAX,
         // A restarted leader would campaign immediately, without a pre-vote, and before any member
         // could report that its disk was rolled back.
@@ -229,11 +224,10 @@ fn engine_config(settings: &ConsensusSettings) -> Result<Config, String> {
     config.validate().map_err(|error| error.to_string())
 }
 
-/// Refuses a data directory that belongs to another node id, and a node id that belongs to another
-/// data directory.
+/// Checks that the node ID and the data directory belong to the same member.
 async fn check_seat(local: &Local, raft: &Raft) -> Result<(), String> {
     let (id, disk) = (local.node_id(), local.store_uuid());
-    // Read the state of openraft itself: its published metrics may lag behind while it starts.
+    // Read openraft's state directly, because its metrics may lag during startup.
     let members = raft.with_raft_state(|state| {
         let effective = state.membership_state.effective();
         effective

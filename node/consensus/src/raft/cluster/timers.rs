@@ -13,19 +13,19 @@ use openraft::{Config, Instant as _, RaftState, ServerState};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The lease that lets a heartbeat or a vote travel round the earth, milliseconds.
+/// A leader lease long enough for a heartbeat or vote to make an intercontinental round trip.
 const EARTH_LEASE_MS: u64 = 450;
 /// How long a sole voter waits at startup, so that other nodes can report a rollback of its disk.
 const SOLE_VOTER_WAIT: Duration = Duration::from_millis(150);
 
-/// How many round trips a new leader needs until the others are fresh: the pre-vote, the vote, four for
-/// the search in their logs, its first entry, and two for a read.
+/// Round trips in a failover until the followers are fresh again: one each for the pre-vote and the
+/// vote, four to find the matching log index, one for the leader's first entry, and two for a read.
 const TAKE_OVER_ROUND_TRIPS: u64 = 9;
-/// How many round trips a learner needs to be fresh under a new leader, which may have to connect twice.
+/// Round trips until a learner is fresh under a new leader, which may have to connect twice.
 const FOLLOW_ROUND_TRIPS: u64 = 12;
 
-/// openraft's settings with our timers. No member votes during the lease, so the lease is at most as
-/// long as the shortest silence before an election.
+/// Returns openraft's timer configuration. Members do not vote during the leader lease, so the
+/// lease must not exceed the shortest election timeout.
 pub(crate) fn engine_timers(settings: &ConsensusSettings) -> Config {
     let (min, max) = (settings.election_min_ms, settings.election_max_ms);
     let lease = (max + min).min(EARTH_LEASE_MS).max(max);
@@ -38,8 +38,8 @@ pub(crate) fn engine_timers(settings: &ConsensusSettings) -> Config {
     }
 }
 
-/// The minimum and maximum that the round-trip time adds to an election timeout, in milliseconds.
-/// The range widens too, so that two candidates rarely start before hearing from each other.
+/// Returns the minimum and maximum time to add to the election timeout for network latency. The
+/// range widens with latency, so that two candidates rarely start before hearing from each other.
 fn added_ms(settings: &ConsensusSettings, round_trip_ms: u64) -> (u64, u64) {
     match settings.elections_follow_distance {
         true => (
@@ -50,7 +50,7 @@ fn added_ms(settings: &ConsensusSettings, round_trip_ms: u64) -> (u64, u64) {
     }
 }
 
-/// How much longer than in one LAN the loss of the leader may take, milliseconds.
+/// Estimates how much longer a failover takes than it would on a LAN.
 pub(crate) fn leader_change_added_ms(local: &Local) -> u64 {
     let voters = local.other_voters().into_iter();
     let trips = voters.filter_map(|id| local.round_trips.certain_us_to(id));
@@ -61,14 +61,14 @@ pub(crate) fn leader_change_added_ms(local: &Local) -> u64 {
     added_ms(&local.settings, round_trip_ms).1 + TAKE_OVER_ROUND_TRIPS * round_trip_ms
 }
 
-/// What the timers need of openraft's state.
+/// The subset of openraft's state that the election timer needs.
 struct SeenState {
     is_leader: bool,
     is_only_voter: bool,
     follows_a_leader: bool,
-    /// How many voters have a lower id, without the leader.
+    /// The number of voters with a lower ID, excluding the leader.
     rank: u64,
-    /// When this node last heard its leader, or voted.
+    /// When this node last heard from the leader or cast a vote.
     heard: Option<InstantOf<Engine>>,
 }
 
@@ -86,9 +86,8 @@ impl SeenState {
     }
 }
 
-/// The wait for the next election.
 struct ElectionTimer {
-    /// When this node started, or last campaigned.
+    /// When this node started or last campaigned.
     since: InstantOf<Engine>,
     /// A random value that selects the timeout within its range.
     chance: u64,
@@ -132,7 +131,7 @@ const fn timeout_ms(
     min + least + 1 + wait
 }
 
-/// Runs until openraft stops.
+/// Triggers an election whenever the timer expires. Runs until openraft stops.
 pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
     let (me, mut timer) = (local.node_id(), ElectionTimer::new());
     while let Some(seen) = local
@@ -155,7 +154,7 @@ pub(crate) async fn run(local: Arc<Local>, leadership: Arc<Leadership>) {
             if !left.is_zero() {
                 pause = pause.min(left);
             } else if leadership.may_campaign(unheard) {
-                // With a pre-vote, so that this node deposes no leader that the others still follow.
+                // Use a pre-vote to avoid deposing a leader that the other voters still follow.
                 let _ = raft.trigger().elect(true).await;
                 timer = ElectionTimer::new();
             }

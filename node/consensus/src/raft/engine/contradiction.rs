@@ -1,5 +1,6 @@
-//! Stops a node whose data is proven to contradict the cluster, because a majority has a different
-//! state or because disks were restored from copies (G5). Also keeps the recent state digests.
+//! Stops a node whose data is inconsistent with the cluster, either because a majority has a
+//! different state or because disks were restored from copies (G5). Also stores recent state
+//! digests.
 
 use crate::machine;
 use curfew_model::domain::{ClusterId, LogIndex};
@@ -8,12 +9,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::Notify;
 
-/// How many recent digests are kept. They must cover a round trip at the highest write rate.
+/// The retained digests must cover one round trip at the highest write rate.
 const DIGESTS_KEPT: usize = 16_384;
-/// What an operator does with such a node.
 const REMEDY: &str = "This node has stopped serving permanently: remove it from the cluster, move its data directory aside, and add it under a new ID";
 
-/// Whether this node has found a contradiction. All clones share it.
+/// Tracks whether this node must stop serving. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Contradiction(Arc<FoundContradiction>);
 
@@ -26,7 +26,7 @@ struct FoundContradiction {
 }
 
 impl Contradiction {
-    /// An earlier process may have found the contradiction.
+    /// Loads any inconsistency recorded before a restart.
     pub(crate) fn new(file: HistoryFile) -> Self {
         let why = file
             .read()
@@ -41,7 +41,7 @@ impl Contradiction {
         }))
     }
 
-    /// Why this node must serve nothing more, and what to do; `None` if it may.
+    /// Returns the reason and the remedy if this node has stopped serving.
     pub(crate) fn why(&self) -> Option<&str> {
         self.0.why.get().map(String::as_str)
     }
@@ -61,7 +61,7 @@ impl Contradiction {
         ));
     }
 
-    /// Records the contradiction permanently, so that it survives restarts.
+    /// Stops this node and persists the reason, so that it stays stopped after a restart.
     fn disable(&self, cause: &str) {
         let why = format!("the data of this node contradicts the cluster: {cause}. {REMEDY}");
         if !self.stop(&why) {
@@ -87,12 +87,12 @@ impl Contradiction {
         ));
     }
 
-    /// The cluster that has fenced this node.
+    /// Returns the cluster that fenced this node, if any.
     pub(crate) fn successor(&self) -> Option<ClusterId> {
         self.0.successor.get().copied()
     }
 
-    /// Returns whether the node has served until now.
+    /// Stops serving. Returns `false` if the node was already stopped.
     fn stop(&self, why: &str) -> bool {
         let is_first = self.0.why.set(why.to_owned()).is_ok();
         if is_first {
@@ -102,7 +102,6 @@ impl Contradiction {
         is_first
     }
 
-    /// Completes when the contradiction is found.
     pub(crate) async fn appeared(&self) {
         let appeared = self.0.appeared.notified();
         if self.why().is_none() {
@@ -110,7 +109,7 @@ impl Contradiction {
         }
     }
 
-    /// Remembers the digest of the state after an entry.
+    /// Records the state digest after applying the entry at `index`.
     pub(crate) fn note_digest(&self, index: LogIndex, digest: [u8; 32]) {
         let mut digests = self.digests();
         if digests.len() >= DIGESTS_KEPT {
@@ -119,17 +118,16 @@ impl Contradiction {
         digests.push_back((index, digest));
     }
 
-    /// The last entry that this node has applied.
     pub(crate) fn applied(&self) -> LogIndex {
         self.digests().back().map_or(0, |(index, _)| *index)
     }
 
-    /// The last applied entry, and the digest after it.
+    /// Returns the last applied index and the state digest at that index.
     pub(crate) fn latest_digest(&self) -> Option<(LogIndex, [u8; 32])> {
         self.digests().back().copied()
     }
 
-    /// The digest after an entry, if this node has applied that entry recently.
+    /// Returns the state digest at `index`, if that entry was applied recently.
     pub(crate) fn digest_at(&self, index: LogIndex) -> Option<[u8; 32]> {
         let digests = self.digests();
         let at = digests
@@ -138,7 +136,7 @@ impl Contradiction {
         digests.get(at).map(|(_, digest)| *digest)
     }
 
-    /// Forgets the digests, because a snapshot has replaced the state.
+    /// Replaces the digest history after a snapshot is installed.
     pub(crate) fn start_again(&self, index: LogIndex, digest: [u8; 32]) {
         self.digests().clear();
         self.note_digest(index, digest);

@@ -33,21 +33,21 @@ pub(crate) fn list_nodes<'a>(ids: impl Iterator<Item = &'a NodeId>) -> String {
     names.join(" and ")
 }
 
-/// What this node has learned by comparing its state with the voters' states.
+/// The result of comparing this node's state with the voters' states.
 #[derive(Default)]
 pub(crate) struct Dispute {
-    /// The nodes that disagree, each with the index of its first mismatch. A node that becomes
-    /// unreachable stays here, because its silence doesn't make this node right.
+    /// The nodes that disagree, each with the index of its first mismatch. Unreachable nodes stay
+    /// in the map, because losing contact doesn't resolve a mismatch.
     opponents: Mutex<BTreeMap<NodeId, LogIndex>>,
-    /// Whether there are opponents. Every request reads this, so it needs no lock.
+    /// Whether there are any mismatches. This is atomic because every request reads it.
     is_open: AtomicBool,
     was_confirmed: AtomicBool,
-    /// Notified when the opponents change.
+    /// Notified when a mismatch is added or removed.
     pub(crate) changed: Notify,
 }
 
 impl Dispute {
-    /// Continues with the opponents that an earlier process saved.
+    /// Restores the mismatches saved before a restart.
     pub(crate) fn resume(saved: BTreeMap<NodeId, LogIndex>) -> Self {
         let dispute = Self::default();
         dispute.update(|opponents| *opponents = saved);
@@ -121,7 +121,7 @@ impl Dispute {
 mod tests {
     use super::*;
 
-    /// Node N has the Nth of `states`.
+    /// Returns the majority's state, given the state of each node in ID order.
     fn winner(voters: &[&[NodeId]], states: &[u8]) -> Option<u8> {
         let voters: Vec<_> = voters
             .iter()

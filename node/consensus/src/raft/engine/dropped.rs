@@ -7,51 +7,32 @@ use curfew_state::State;
 use curfew_store::{Log, LogEntry, Payload};
 use std::ops::Range;
 
-/// Why a new cluster cannot begin before an entry. Each text is for the operator.
+/// The reason a node cannot be recovered to the point before a given log entry.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryRefusal {
-    /// The tables or a snapshot contain the entry.
+    /// The tables or a snapshot already contain the entry.
     #[error(
         "this node has applied entry {index}: its tables or its snapshot extend to entry \
          {applied}. If this command has already completed on this node, start the node. \
          Otherwise, acknowledged writes would be lost: use the index from the last log line of a \
          node that failed"
     )]
-    Applied {
-        /// The entry.
-        index: LogIndex,
-        /// The last entry that they contain.
-        applied: LogIndex,
-    },
-    /// The log ends before the entry.
+    Applied { index: LogIndex, applied: LogIndex },
     #[error(
         "this node's log has no entry {index}: it ends at entry {last}. Use a node whose last log line reports that entry"
     )]
-    NotInLog {
-        /// The entry.
-        index: LogIndex,
-        /// The last entry of the log.
-        last: LogIndex,
-    },
-    /// The node does not know that the entry is committed.
+    NotInLog { index: LogIndex, last: LogIndex },
     #[error(
         "this node does not know that entry {index} is committed, so its log may lack \
          acknowledged writes. Use a node whose last log line reports that entry on every start"
     )]
-    NotCommitted {
-        /// The entry.
-        index: LogIndex,
-    },
-    /// The entry does not fail.
+    NotCommitted { index: LogIndex },
     #[error(
         "this release can apply entry {index}, so a member may have acknowledged it. Start the \
          nodes with this release, or use the index from the last log line of a node that failed"
     )]
-    Applies {
-        /// The entry.
-        index: LogIndex,
-    },
-    /// The store is damaged, or an earlier entry fails.
+    Applies { index: LogIndex },
+    /// The store is corrupt, or an earlier entry cannot be applied.
     #[error("{0}")]
     Unreadable(String),
 }
@@ -62,25 +43,24 @@ impl From<String> for RecoveryRefusal {
     }
 }
 
-/// An entry that the new cluster will lack.
+/// A log entry that is discarded during recovery.
 pub struct DroppedEntry {
     index: LogIndex,
-    /// `None`: the entry has no command.
+    /// `None` for blank and membership entries.
     proposal: Option<Proposal>,
 }
 
 impl DroppedEntry {
-    /// Its index.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         self.index
     }
 
-    /// Applies the entry to a copy of the state before it. The tables lag behind the applied entries,
-    /// so only this shows that the operator has not named an acknowledged one.
+    /// Checks that the entry fails on a copy of the preceding state. The tables lag behind the
+    /// applied entries, so this is the only way to be sure that the entry was never acknowledged.
     ///
     /// # Errors
-    /// When the entry does not fail.
+    /// Returns an error if the entry applies successfully.
     pub fn must_fail(&self, before: &State) -> Result<FailedEntry, RecoveryRefusal> {
         let (index, proposal) = (self.index, self.proposal.as_ref());
         let failed = proposal.and_then(|it| try_apply(&mut before.clone(), index, it).err());
@@ -97,7 +77,7 @@ impl DroppedEntry {
         }
     }
 
-    /// The cluster time at which the leader wrote it.
+    /// Returns the cluster time at which the leader wrote the entry.
     #[must_use]
     pub fn time(&self, kept: &State) -> Option<Timestamp> {
         let (stamp, _) = self.proposal.as_ref()?.open()?;
@@ -105,7 +85,7 @@ impl DroppedEntry {
     }
 }
 
-/// Reads all entries of a range. Blocking.
+/// Reads all entries in the range. Blocks on disk I/O.
 pub(super) fn read(log: &Log, mut range: Range<LogIndex>) -> Result<Vec<DroppedEntry>, String> {
     let mut dropped = Vec::new();
     while !range.is_empty() {

@@ -10,22 +10,21 @@ use curfew_state::{Applied, State};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// An entry that this node cannot apply. Its text is the last log line of the node.
+/// An entry that this node cannot apply. The node logs it just before exiting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FailedEntry {
-    /// Its index.
     pub index: LogIndex,
     cause: FailureCause,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum FailureCause {
-    /// With the error of the decoder.
+    /// Contains the decoding error.
     Undecodable(String),
     Panicked(CommandKind),
 }
 
-/// What the operator learns of a command. Its members may be personal data.
+/// Identifies a command without its fields, which may contain personal data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct CommandKind {
     name: &'static str,
@@ -47,7 +46,7 @@ impl CommandKind {
 }
 
 impl FailedEntry {
-    /// The periodic tasks that would write such an entry again.
+    /// Returns the periodic tasks that could propose the same command again.
     #[must_use]
     pub fn tasks(&self) -> &'static [PeriodicTask] {
         match self.cause {
@@ -83,7 +82,7 @@ impl fmt::Display for FailedEntry {
     }
 }
 
-/// The time stamp and the request of a log entry.
+/// Decodes a log entry into its timestamp and request.
 pub(super) fn decode(
     index: LogIndex,
     proposal: &Proposal,
@@ -105,7 +104,7 @@ pub(super) fn decode(
 /// Applies a request.
 ///
 /// # Panics
-/// As [`State::apply`].
+/// Panics if [`State::apply`] does.
 pub(super) fn apply(state: &mut State, index: LogIndex, stamp: Stamp, request: Request) -> Applied {
     let kind = request.command.variant();
     let applied = state.apply(index, state.believed(stamp), request);
@@ -116,8 +115,8 @@ pub(super) fn apply(state: &mut State, index: LogIndex, stamp: Stamp, request: R
     applied
 }
 
-/// Decodes and applies an entry. After an error, the caller must not use the state: the command may
-/// have changed a part of it.
+/// Decodes and applies an entry. After an error, the state may be partially modified and must not
+/// be used.
 pub(super) fn try_apply(
     state: &mut State,
     index: LogIndex,

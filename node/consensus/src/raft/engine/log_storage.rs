@@ -12,7 +12,6 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 
-/// The log of this node, as openraft sees it.
 #[derive(Clone)]
 pub(crate) struct LogStorage {
     log: Log,
@@ -20,7 +19,6 @@ pub(crate) struct LogStorage {
 }
 
 impl LogStorage {
-    /// Wraps the store's log.
     pub(crate) fn new(log: Log, contradiction: Contradiction) -> Self {
         Self { log, contradiction }
     }
@@ -52,7 +50,8 @@ impl RaftLogReader<Engine> for LogStorage {
             .collect()
     }
 
-    /// Reads the entries in pieces: a node that applies what it has missed may have gigabytes of them.
+    /// Reads the entries in batches, because a node that is catching up may have gigabytes to
+    /// apply.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: RB,
@@ -79,8 +78,7 @@ impl RaftLogReader<Engine> for LogStorage {
         pieces.try_flatten()
     }
 
-    /// Returns the entries for one append, and at least one. The last one may exceed
-    /// [`BATCH_BYTES_MAX`].
+    /// Returns at least one entry, stopping once the total size reaches [`BATCH_BYTES_MAX`].
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
@@ -162,7 +160,7 @@ impl RaftLogStorage<Engine> for LogStorage {
             .map_err(io_error)
     }
 
-    /// Never removes a committed entry. It may be applied, and the state cannot go back.
+    /// Never removes a committed entry, because applying an entry cannot be undone.
     async fn truncate_after(&mut self, last: Option<LogIdOf<Engine>>) -> Result<(), io::Error> {
         let keeps = last.as_ref().map_or(0, |last| pos(last).index);
         let committed = self

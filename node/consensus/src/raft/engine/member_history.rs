@@ -1,15 +1,15 @@
 //! The members according to the applied log, and the nodes that left recently. A removed node can
 //! remain fresh until its last lease expires (G4).
 //!
-//! This module does no I/O; time is an argument.
+//! This module performs no I/O and takes the time as an argument.
 
 use crate::feed::lease_ms;
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::BootTime;
 use std::collections::BTreeSet;
 
-/// How many departed nodes are remembered. When there are more, all are forgotten, and for a while
-/// the node cannot tell which nodes have left.
+/// The maximum number of tracked departures. On overflow, the list is cleared, and the history is
+/// considered incomplete for one lease period.
 const LEFT_MAX: usize = 64;
 
 /// The current members and the nodes that have left.
@@ -17,12 +17,11 @@ const LEFT_MAX: usize = 64;
 pub struct MemberHistory {
     members: BTreeSet<NodeId>,
     left: Vec<(NodeId, BootTime)>,
-    /// Every node that has left since then is in `left`, unless it is a member again.
+    /// `departures` lists every node that has left since this time and has not rejoined.
     known_since: BootTime,
 }
 
 impl MemberHistory {
-    /// The state when a process starts.
     #[must_use]
     pub fn new(members: BTreeSet<NodeId>, started: BootTime) -> Self {
         Self {
@@ -32,7 +31,7 @@ impl MemberHistory {
         }
     }
 
-    /// Takes the members from an applied entry.
+    /// Records the membership from an applied entry.
     pub fn changed(&mut self, members: BTreeSet<NodeId>, now: BootTime) {
         let left: Vec<NodeId> = self.members.difference(&members).copied().collect();
         self.left.retain(|(id, _)| !members.contains(id));
@@ -44,20 +43,20 @@ impl MemberHistory {
         self.members = members;
     }
 
-    /// Takes the members from an installed snapshot. Other nodes may have joined and left before
-    /// it.
+    /// Records the membership from a snapshot, which omits any nodes that joined and left in
+    /// between.
     pub(crate) fn installed(&mut self, members: BTreeSet<NodeId>, now: BootTime) {
         self.changed(members, now);
         self.known_since = now;
     }
 
-    /// The members, including learners.
+    /// Returns the current members, including learners.
     #[must_use]
     pub fn members(&self) -> &BTreeSet<NodeId> {
         &self.members
     }
 
-    /// The nodes that left so recently that their last lease may still be valid.
+    /// Returns the former members whose leases may still be valid.
     #[must_use]
     pub(crate) fn left(&self, now: BootTime, max_staleness_ms: u64) -> Vec<NodeId> {
         let lease_ms = lease_ms(max_staleness_ms);
@@ -68,14 +67,14 @@ impl MemberHistory {
             .collect()
     }
 
-    /// Whether a node may have left unnoticed whose last lease may still be valid.
+    /// Whether a former member that is missing from this history may still hold a lease.
     #[must_use]
     pub(crate) fn unknown(&self, now: BootTime, max_staleness_ms: u64) -> bool {
         self.known_since.plus_ms(lease_ms(max_staleness_ms)) > now
     }
 
-    /// When the last lease of every departed node has expired, including nodes that left unnoticed.
-    /// `None` if that is already so at `now`.
+    /// Returns the time by which the leases of all former members, tracked or not, will have
+    /// expired, or `None` if they already have.
     #[must_use]
     pub fn settled_at(&self, now: BootTime, max_staleness_ms: u64) -> Option<BootTime> {
         let last = self

@@ -1,4 +1,4 @@
-//! Connects openraft to the log and the state of this node.
+//! Connects openraft to this node's log and state.
 
 pub(crate) mod contradiction;
 pub(crate) mod dispute;
@@ -13,5 +13,4 @@ pub(crate) mod state_machine;
 pub(crate) mod suite;
 pub(crate) mod types;
 
-/// openraft with our state machine.
 pub(crate) type Raft = openraft::Raft<types::Engine, state_machine::StateMachine>;

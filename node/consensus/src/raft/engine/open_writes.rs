@@ -9,14 +9,14 @@ use curfew_telemetry::names;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// What the entries that this node has applied say about a write.
+/// The status of a write according to the entries that this node has applied.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) enum SeenOutcome {
-    /// None of them has decided it.
+    /// No attempt has been applied yet.
     Undecided,
-    /// The entry at this index has.
+    /// The entry at this index determined the outcome.
     Decided(LogIndex, Outcome),
-    /// A snapshot has replaced entries that may have decided it.
+    /// A snapshot replaced entries that may have included the write.
     Skipped,
 }
 
@@ -39,7 +39,7 @@ impl OpenWrites {
         })
     }
 
-    /// Gives a write its ticket.
+    /// Registers a write and assigns its sequence ID.
     pub(crate) fn open(&self) -> OpenWrite<'_> {
         let mut numbers = self.numbers();
         let number = numbers.next;
@@ -56,7 +56,6 @@ impl OpenWrites {
         }
     }
 
-    /// Notes the outcome of an applied entry.
     pub(crate) fn note_applied(
         &self,
         sequence_id: WriteSequenceId,
@@ -76,7 +75,7 @@ impl OpenWrites {
         }
     }
 
-    /// Notes that a snapshot has replaced the state.
+    /// Marks all undecided writes as unknown after a snapshot is installed.
     pub(crate) fn note_snapshot(&self) {
         for seen in self.numbers().open.values_mut() {
             if *seen == SeenOutcome::Undecided {
@@ -90,7 +89,7 @@ impl OpenWrites {
     }
 }
 
-/// A write whose caller waits. After it is dropped, later writes close its ticket.
+/// A guard for an in-flight write. Once it is dropped, later writes close its sequence ID.
 pub(crate) struct OpenWrite<'a> {
     pub(crate) sequence_id: WriteSequenceId,
     all: &'a OpenWrites,

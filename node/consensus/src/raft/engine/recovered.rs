@@ -8,25 +8,24 @@ use curfew_model::domain::{LogIndex, NodeId};
 use curfew_state::{ChangeTracker, Loader, Row, State, StateWriter, View};
 use curfew_store::{LogEntry, LogPos, Opened, Payload, StoreError};
 
-/// The state of a node, as read from its disk.
+/// A node's state as loaded from disk.
 pub struct Recovered {
-    /// The state, ready for readers.
+    /// Read access to the state.
     pub view: View,
     /// The rows that have changed since the last checkpoint, if they are tracked.
     pub changes: Option<ChangeTracker>,
-    /// Only the state machine changes the state.
+    /// Write access, reserved for the state machine.
     pub(crate) writer: StateWriter,
-    /// The last applied entry.
     pub(crate) last: Option<LogPos>,
-    /// The last applied membership, encoded, and its position.
+    /// The position and encoding of the last applied membership.
     pub(crate) membership: (Option<LogPos>, Bytes),
 }
 
-/// Reads the tables of an opened store into memory, and applies the committed entries that they lack.
-/// Blocking.
+/// Loads the tables into memory and replays the committed entries that follow them. Blocks on disk
+/// I/O.
 ///
 /// # Errors
-/// A sentence for the operator, when the store is damaged or an entry cannot be applied.
+/// Fails if the store is corrupt or an entry cannot be applied.
 pub fn recover(opened: &Opened) -> Result<Recovered, String> {
     recover_tracking(opened, |_| None)
 }
@@ -60,24 +59,23 @@ pub fn recover_tracking(
     })
 }
 
-/// Everything that a node has on its disk. Used when no other member can say what was committed.
+/// The data recovered from a single node when no other member can confirm what was committed.
 pub struct Survivor {
-    /// The state after the last entry that is not dropped.
+    /// The state after applying every entry except those in `dropped`.
     pub state: State,
     /// The last entry of the log.
     pub last: LogPos,
-    /// The members according to that state.
+    /// The members recorded in the recovered log.
     pub members: Vec<(NodeId, Member)>,
-    /// The entries at the end of the log that the state lacks.
+    /// The discarded entries at the end of the log.
     pub dropped: Vec<DroppedEntry>,
 }
 
-/// Reads the tables, and applies every entry of the log that follows them. The node cannot know
-/// whether the last entries were committed. They may be acknowledged writes, so it takes them all.
-/// Blocking.
+/// Loads the tables and replays the entire log. This includes entries that are not known to be
+/// committed, because they may be acknowledged writes. Blocks on disk I/O.
 ///
 /// # Errors
-/// A sentence for the operator, when the store is damaged or has no log.
+/// Fails if the store is corrupt or the log is empty.
 pub fn recover_with_log(opened: &Opened) -> Result<Survivor, String> {
     opened.tables.stop_compacting();
     let mut replay = Replay::from_tables(opened)?;
@@ -91,13 +89,13 @@ pub fn recover_with_log(opened: &Opened) -> Result<Survivor, String> {
     replay.into_survivor(last, Vec::new())
 }
 
-/// Reads the tables, and applies the entries of the log before `index`. Blocking.
+/// Loads the tables and replays the log up to, but not including, `index`. Blocks on disk I/O.
 ///
-/// Unless the node knows that the entry is committed, another leader may have replaced the entries
-/// before it by acknowledged writes. `may_be_uncommitted` accepts that.
+/// If the entry is not known to be committed, another leader may have replaced earlier entries with
+/// acknowledged writes. `allow_uncommitted` accepts that risk.
 ///
 /// # Errors
-/// See [`RecoveryRefusal`].
+/// See [`RecoveryError`].
 pub fn recover_before(
     opened: &Opened,
     index: LogIndex,
@@ -127,7 +125,7 @@ pub fn recover_before(
     Ok(replay.into_survivor(last, dropped)?)
 }
 
-/// A state, its last entry, and its last membership with the position.
+/// The state being rebuilt from the tables and the log.
 struct Replay {
     state: State,
     changes: Option<ChangeTracker>,
@@ -168,7 +166,7 @@ impl Replay {
         })
     }
 
-    /// Applies the entries up to `upto`. `changed` gets what each of them has changed.
+    /// Applies the entries through `last_index`, passing each entry's changes to `on_change`.
     fn apply_log(
         &mut self,
         opened: &Opened,

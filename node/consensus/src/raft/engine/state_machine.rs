@@ -29,23 +29,22 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// How many entries are applied while the lock of the state is held once.
+/// The maximum number of entries applied per acquisition of the state lock.
 const APPLY_BATCH_MAX: usize = 256;
-/// After this many bytes of entries, the lock is released too. Readers wait for it.
+/// Limits the size of a batch, because readers are blocked while it is applied.
 const APPLY_BATCH_BYTES: usize = 128 * 1024;
 
-/// Receives the events of applied entries on this node. The methods are called in the order of the
-/// log, after the state shows the change. They must not block.
+/// Receives the events produced by applied entries. Methods are called in log order, after the
+/// change is visible, and must not block.
 pub trait Listener: Send + Sync + 'static {
-    /// The entries up to `applied` are visible. `events` are what they have caused.
+    /// Called once the entries up to `applied` are visible, with the events that they produced.
     fn applied(&self, applied: LogIndex, events: &[Event]);
-    /// A snapshot that ends at `applied` has replaced the whole state.
+    /// Called after a snapshot ending at `applied` has replaced the state.
     fn installed(&self, applied: LogIndex);
-    /// An entry cannot be applied. Raft stops, and the process must end.
+    /// Called when an entry cannot be applied. Raft stops, and the process must exit.
     fn failed(&self, _entry: &FailedEntry) {}
 }
 
-/// The state machine of this node.
 pub(crate) struct StateMachine {
     pub(crate) state: StateWriter,
     pub(crate) tables: Tables,
@@ -58,12 +57,11 @@ pub(crate) struct StateMachine {
     pub(crate) applied: watch::Sender<LogIndex>,
     pub(crate) last: Option<LogPos>,
     pub(crate) membership: (Option<LogPos>, Bytes),
-    /// Present and departed members, according to the applied log.
     pub(crate) member_history: Arc<Mutex<MemberHistory>>,
     pub(crate) clock: Clock,
-    /// Gets the digest of the state after each entry.
+    /// Receives the state digest after each entry.
     pub(crate) contradiction: Contradiction,
-    /// Gets the outcomes of the writes of this process.
+    /// Receives the outcomes of writes proposed by this process.
     pub(crate) open_writes: Arc<OpenWrites>,
     /// Whether entries may be applied without their predecessors. Only openraft's test suite does
     /// that.
@@ -81,7 +79,7 @@ impl StateMachine {
     async fn apply_batch(&mut self, batch: Vec<EntryResponder<Engine>>) -> Result<(), io::Error> {
         let mut work = Vec::with_capacity(batch.len());
         let mut responders = Vec::with_capacity(batch.len());
-        // The feed finds these spans until the events are reported.
+        // Keep these spans alive until the events are published, because the feed looks them up.
         let mut commit_spans = Vec::new();
         for (entry, responder) in batch {
             let what = match &entry.payload {
@@ -99,8 +97,9 @@ impl StateMachine {
             work.push((pos(&entry.log_id), what));
             responders.push(responder);
         }
-        // The panic must unwind through the lock of the state. That poisons the lock, so no reader sees
-        // half of a command. The earlier entries of the batch stay in the log, for the next start.
+        // A panic must unwind through the state lock and poison it, so that no reader sees a
+        // partially applied command. The batch's earlier entries are replayed from the log on
+        // restart.
         let mut applying = None;
         let changed = catch_unwind(AssertUnwindSafe(|| self.change(work, &mut applying)));
         let (answers, rows, events, membership) = match (changed, applying) {
@@ -123,8 +122,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Applies a batch while it holds the lock of the state. Slow work is done before or after.
-    /// After a panic, `applying` has the command that caused it, if one did.
+    /// Applies a batch under the state lock, so it must not do slow work. If a command panics,
+    /// `current_command` identifies it.
     #[allow(clippy::type_complexity)]
     fn change(
         &mut self,
@@ -263,8 +262,8 @@ impl RaftStateMachine<Engine> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotWriting {
-        // openraft applies no entry until this returns. The copy shares its rows with the state, so
-        // it takes a few milliseconds for millions of them.
+        // openraft applies no entries until this returns. The copy shares its rows with the state,
+        // so it takes only milliseconds even for millions of rows.
         let state = Some(self.state.view().read().frozen());
         SnapshotWriting {
             tables: self.tables.clone(),
@@ -329,7 +328,8 @@ impl RaftStateMachine<Engine> for StateMachine {
     }
 }
 
-/// The next entries, as far as they are ready. None at the end.
+/// Waits for an entry and batches it with any others that are ready. Returns an empty batch at the
+/// end of the stream.
 async fn next_batch(
     entries: &mut (impl Stream<Item = Result<EntryResponder<Engine>, io::Error>> + Unpin),
 ) -> Result<Vec<EntryResponder<Engine>>, io::Error> {
@@ -359,7 +359,7 @@ fn open_snapshot(file: SnapshotFile) -> Result<SnapshotOf<Engine, SnapshotFile>,
     })
 }
 
-/// Writes one snapshot from a frozen copy of the state, while entries are applied.
+/// Writes one snapshot from a frozen copy of the state, without blocking new entries.
 pub(crate) struct SnapshotWriting {
     tables: Tables,
     snapshots: Snapshots,
@@ -371,8 +371,8 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Engine, SnapshotFile>, io::Error> {
-        // The log may be purged up to a snapshot, and after a restart it is replayed from the end
-        // of the tables. So the tables must be durable first.
+        // Sync the tables first: the log may be purged up to the snapshot, but a restart replays it
+        // from where the tables end.
         self.tables.sync().await.map_err(io_error)?;
         let state = self.state.take().ok_or_else(|| {
             io_error("this snapshot builder has no state: each one builds a single snapshot")
@@ -381,8 +381,8 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
         let built = machine::spawn_blocking(move || snapshots.create(meta, state.rows()));
         let file = match (built.await.map_err(io_error)?, self.snapshots.newest()) {
             (Ok(file), _) => file,
-            // openraft would stop on this error, although no acknowledged write depends on a
-            // snapshot. So return the older snapshot, which means that there is no new one.
+            // An error would stop openraft, even though no acknowledged write depends on this
+            // snapshot. Return the previous snapshot instead.
             (Err(error), Some(older)) => {
                 tracing::error!(%error, "the node could not build a snapshot, so the log keeps growing");
                 return open_snapshot(older);
@@ -398,7 +398,7 @@ impl RaftSnapshotBuilder<Engine> for SnapshotWriting {
     }
 }
 
-/// The last log index that this node has applied. Clones follow the same state machine.
+/// Watches the last log index that this node has applied.
 #[derive(Clone)]
 pub(crate) struct AppliedIndex(pub(crate) watch::Receiver<LogIndex>);
 

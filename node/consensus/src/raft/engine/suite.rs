@@ -29,8 +29,8 @@ impl Listener for Nobody {
     fn installed(&self, _applied: LogIndex) {}
 }
 
-/// Our state machine, for a suite that hands the snapshot file of one store to another one. In
-/// production the file is sent over the network.
+/// Copies each snapshot into the local store before installing it, as a network transfer would. The
+/// suite passes snapshot files directly between stores.
 struct OverTheWire(StateMachine);
 
 impl OverTheWire {

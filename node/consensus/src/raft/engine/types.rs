@@ -1,5 +1,4 @@
-//! openraft's types as this module uses them, and the conversions between them and the store's
-//! types.
+//! The openraft type configuration, and conversions between openraft's types and the store's.
 //!
 //! Only the store's types are persisted or sent: openraft promises no stable format.
 
@@ -24,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 openraft::declare_raft_types!(
-    /// The types with which openraft is configured: one leader per term, commands as bytes.
+    /// Configures openraft for one leader per term, with commands as opaque bytes.
     pub(crate) Engine:
         D = Proposal,
         R = AppliedOutcome,
@@ -35,32 +34,31 @@ openraft::declare_raft_types!(
         AsyncRuntime = RaftRuntime,
 );
 
-/// What the membership says about a node.
+/// A node's entry in the Raft membership.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Member {
-    /// Address of its peer listener.
+    /// The peer listener's address.
     pub peer: String,
-    /// Address of its API listener, as clients reach it.
+    /// The API listener's advertised address.
     pub(crate) api: String,
-    /// The id of its store.
     pub store_uuid: StoreUuid,
-    /// The hash of its TLS key; `None` if the node has not yet connected with a release that uses
+    /// The hash of the node's TLS key, or `None` if it has only run releases that predate node
     /// keys.
     pub(crate) key: Option<NodeKeyHash>,
-    /// How it gets its vote, if it has none.
+    /// Only relevant for learners.
     pub(crate) promotion: Promotion,
 }
 
 tagged! {
-    /// How a learner gets its vote.
+    /// How a learner becomes a voter.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Promotion {
-        /// The operator promotes it.
+        /// An operator promotes the node.
         1 => ByOperator(()),
         /// The node joined by invitation. The leader promotes it when it has caught up.
         2 => OnceCaughtUp(()),
-        /// The node has caught up, and waits for another learner: two voters tolerate no more
-        /// failures than one.
+        /// The node has caught up but is waiting for a second learner, because two voters tolerate
+        /// no more failures than one.
         3 => WithAnother(()),
     }
 }
@@ -71,19 +69,17 @@ impl Default for Promotion {
     }
 }
 
-/// How many bytes of log entries or of forwarded writes go into one message, and how many bytes of
-/// writes openraft gets at once. The last of them may exceed the limit. A longer message would delay
-/// the next ones, and take seconds on a slow line.
+/// The size limit for a batch of log entries or writes. The last item may exceed it. A larger
+/// message could take seconds on a slow link and delay the messages behind it.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// A command in the log: the leader's time stamp, and the request as the proposer encoded it.
+/// A command in the log: the leader's timestamp followed by the encoded request.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal(Bytes);
 
 const STAMP_BYTES: usize = 8;
 
 impl Proposal {
-    /// Puts the time stamp before an encoded request.
     pub(crate) fn new(stamp: Stamp, request: &[u8]) -> Self {
         let mut bytes = BytesMut::with_capacity(STAMP_BYTES + request.len());
         bytes.put_u64(stamp.to_bits());
@@ -91,17 +87,15 @@ impl Proposal {
         Self(bytes.freeze())
     }
 
-    /// The proposal that a log entry holds.
     pub(crate) fn from_log(bytes: Bytes) -> Self {
         Self(bytes)
     }
 
-    /// How many bytes it has in the log.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// The stamp and the request; `None` when the bytes are too short to be a proposal.
+    /// Returns the timestamp and the encoded request, or `None` if the proposal is truncated.
     pub(crate) fn open(&self) -> Option<(Stamp, &[u8])> {
         let (stamp, request) = self.0.split_at_checked(STAMP_BYTES)?;
         Some((
@@ -123,8 +117,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// The index of the entry that caused an outcome, and the outcome. openraft returns them to the
-/// proposer.
+/// The log index and outcome of an applied entry, which openraft returns to the proposer.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct AppliedOutcome(pub(crate) LogIndex, pub(crate) Outcome);
 
@@ -134,7 +127,6 @@ impl fmt::Display for AppliedOutcome {
     }
 }
 
-/// The position of a log id.
 pub(crate) fn pos(id: &LogIdOf<Engine>) -> LogPos {
     LogPos {
         term: id.committed_leader_id().term,
@@ -142,12 +134,10 @@ pub(crate) fn pos(id: &LogIdOf<Engine>) -> LogPos {
     }
 }
 
-/// The log id at a position.
 pub(crate) fn log_id(pos: LogPos) -> LogIdOf<Engine> {
     LogId::new(CommittedLeaderIdOf::<Engine>::new(pos.term), pos.index)
 }
 
-/// The store's form of a vote.
 pub(crate) fn to_vote(vote: &VoteOf<Engine>) -> Vote {
     Vote {
         term: vote.leader_id().term,
@@ -156,7 +146,6 @@ pub(crate) fn to_vote(vote: &VoteOf<Engine>) -> Vote {
     }
 }
 
-/// openraft's form of a vote.
 pub(crate) fn from_vote(vote: Vote) -> VoteOf<Engine> {
     if vote.committed {
         VoteOf::<Engine>::new_committed(vote.term, vote.node)
@@ -171,7 +160,7 @@ struct MembershipForm<M> {
     nodes: BTreeMap<NodeId, M>,
 }
 
-/// A member, as the first releases encoded it.
+/// The member encoding used by the earliest releases.
 #[derive(Serialize, Deserialize)]
 struct MemberWithoutNodeKey {
     peer: String,
@@ -197,7 +186,7 @@ impl From<MemberWithoutNodeKey> for Member {
     }
 }
 
-/// A member without its promotion. Used as long as every promotion has the default value.
+/// The member encoding used while every `promotion` has its default value.
 #[derive(Serialize, Deserialize)]
 struct MemberWithNodeKey {
     peer: String,
@@ -244,14 +233,14 @@ impl From<Member> for MemberWithNodeKey {
     }
 }
 
-/// The first byte of a membership whose members have keys. The first releases wrote no such byte:
-/// their encoding begins with its version.
+/// The format tag for a membership with node keys. The earliest format has no tag and starts with
+/// its version byte.
 const WITH_KEYS: u8 = b'K';
-/// The first byte of a membership that also says how learners get their votes.
+/// The format tag for a membership that also includes each member's [`Promotion`].
 const WITH_PROMOTIONS: u8 = b'P';
 
-/// Encodes a membership in our own form. Uses the form that earlier releases can read, unless a
-/// member needs the newer one because it joined by invitation.
+/// Encodes a membership in a format that older releases can read, unless a member that joined by
+/// invitation requires the newer format.
 pub(crate) fn encode_membership(membership: &Membership<NodeId, Member>) -> Bytes {
     fn encode<M: From<Member> + Serialize>(
         form: u8,
@@ -278,7 +267,7 @@ pub(crate) fn encode_membership(membership: &Membership<NodeId, Member>) -> Byte
     }
 }
 
-/// The ids of all members, including learners.
+/// Returns the IDs of all members, including learners.
 pub(crate) fn member_ids(membership: &Membership<NodeId, Member>) -> BTreeSet<NodeId> {
     membership.nodes().map(|(id, _)| *id).collect()
 }
@@ -286,7 +275,7 @@ pub(crate) fn member_ids(membership: &Membership<NodeId, Member>) -> BTreeSet<No
 /// Decodes a membership.
 ///
 /// # Errors
-/// When the bytes are not a membership, or contradict themselves.
+/// Fails if the bytes are malformed or the membership is inconsistent.
 pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership<NodeId, Member>, String> {
     if bytes.is_empty() {
         return Ok(Membership::default());
@@ -315,7 +304,6 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<Membership<NodeId, Membe
     Membership::new(form.configs, form.nodes).map_err(|error| error.to_string())
 }
 
-/// The store's form of an entry.
 pub(crate) fn to_entry(entry: EntryOf<Engine>) -> LogEntry {
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank,
@@ -328,10 +316,10 @@ pub(crate) fn to_entry(entry: EntryOf<Engine>) -> LogEntry {
     }
 }
 
-/// openraft's form of an entry.
+/// Converts a stored entry to openraft's type.
 ///
 /// # Errors
-/// When a membership cannot be decoded.
+/// Fails if the entry contains an invalid membership.
 pub(crate) fn from_entry(entry: LogEntry) -> Result<EntryOf<Engine>, String> {
     let payload = match entry.payload {
         Payload::Blank => EntryPayload::Blank,
@@ -344,10 +332,10 @@ pub(crate) fn from_entry(entry: LogEntry) -> Result<EntryOf<Engine>, String> {
     })
 }
 
-/// openraft's form of a stored membership.
+/// Decodes a stored membership into openraft's type.
 ///
 /// # Errors
-/// When it cannot be decoded.
+/// Fails if the membership is invalid.
 pub(crate) fn stored_membership(
     at: Option<LogPos>,
     bytes: &[u8],
@@ -358,10 +346,10 @@ pub(crate) fn stored_membership(
     ))
 }
 
-/// openraft's form of the metadata of a snapshot.
+/// Converts snapshot metadata to openraft's type.
 ///
 /// # Errors
-/// When its membership cannot be decoded.
+/// Fails if the snapshot's membership is invalid.
 pub(crate) fn snapshot_meta(
     meta: &curfew_store::SnapshotMeta,
 ) -> Result<SnapshotMetaOf<Engine>, String> {
@@ -371,7 +359,7 @@ pub(crate) fn snapshot_meta(
     })
 }
 
-/// Wraps an error text in the type that openraft expects from its storage.
+/// Wraps an error in the type that openraft expects from storage.
 pub(crate) fn io_error(error: impl fmt::Display) -> std::io::Error {
     std::io::Error::other(error.to_string())
 }

@@ -9,19 +9,17 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The members that have moved.
 #[derive(Default)]
 pub(crate) struct MovedMembers(Mutex<BTreeMap<NodeId, Moved>>);
 
-/// A member's current address, and the address that the membership listed when this node learned
-/// the current one. If the membership has changed since then, it takes precedence.
+/// A member's current address. It applies only while the membership still lists `recorded`.
 struct Moved {
     recorded: String,
     present: String,
 }
 
 impl MovedMembers {
-    /// Notes where a member responds. `recorded` is its address in the membership.
+    /// Stores a member's current address. `recorded` is its address in the membership.
     pub(crate) fn note(&self, id: NodeId, recorded: &str, present: &str) {
         if recorded == present {
             self.lock().remove(&id);
@@ -36,7 +34,7 @@ impl MovedMembers {
         }
     }
 
-    /// The other address of a member, if it has moved away from `recorded`.
+    /// Returns a member's current address if it differs from `recorded`.
     pub(crate) fn present(&self, id: NodeId, recorded: &str) -> Option<String> {
         self.lock()
             .get(&id)
@@ -49,7 +47,6 @@ impl MovedMembers {
     }
 }
 
-/// The host and the port of an address.
 fn parts(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
 }
@@ -69,8 +66,8 @@ pub fn is_loopback(address: &str) -> bool {
         || ip(host).is_some_and(|ip| ip.to_canonical().is_loopback())
 }
 
-/// The address from which this machine would reach another one. Looks up a host name, and sends
-/// nothing to the machine.
+/// Returns the local IP address that routes to `member`. Resolves the host name but sends no
+/// packets to the member.
 #[must_use]
 pub fn address_towards(member: &str) -> Option<IpAddr> {
     let member = member.to_socket_addrs().ok()?.next()?;
@@ -84,8 +81,8 @@ pub fn address_towards(member: &str) -> Option<IpAddr> {
     socket.local_addr().ok().map(|address| address.ip())
 }
 
-/// What an operator can do if `member` cannot reach this node at `advertised`. `setting` names the
-/// setting that holds the address.
+/// Suggests a fix for when `member` cannot reach this node at `advertised`. `setting` is the name
+/// of the setting that holds the address.
 pub(crate) fn advice(advertised: &str, member: &str, setting: &str) -> String {
     let (host, port) = parts(advertised);
     match address_towards(member).filter(|own| !own.is_loopback() && Some(*own) != ip(host)) {

@@ -1,5 +1,4 @@
-//! Limits how often this node tries to connect to a node that it cannot reach. All kinds of
-//! connections share the limit.
+//! Exponential backoff for connecting to unreachable nodes, shared by all connection kinds.
 
 use curfew_model::domain::NodeId;
 use curfew_platform::clock::wait::Deadline;
@@ -8,8 +7,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// A node that starts connects to the others, which ends the pause. Only a network that heals has to
-/// wait this long.
+/// A restarted node resets the backoff by connecting to its peers, so this delay only matters when
+/// a partition heals.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 struct Unreached {
@@ -18,15 +17,16 @@ struct Unreached {
     why: String,
 }
 
-/// The nodes that the last attempt did not reach.
+/// The retry state of each node whose last connection attempt failed.
 #[derive(Default)]
 pub(crate) struct Backoff(Mutex<BTreeMap<NodeId, Unreached>>);
 
 impl Backoff {
-    /// Allows an attempt. The pause counts from now, so an attempt that times out needs none after it.
+    /// Starts a connection attempt if one is due. The delay is measured from the start of the
+    /// attempt, so an attempt that times out can be retried immediately.
     ///
     /// # Errors
-    /// Why the last attempt failed, if the next one is not due.
+    /// Returns the previous error if the next attempt is not due yet.
     pub(crate) fn attempt(&self, id: NodeId) -> Result<(), String> {
         let mut all = self.lock();
         let Some(unreached) = all.get_mut(&id) else {
@@ -50,7 +50,7 @@ impl Backoff {
         unreached.why = why;
     }
 
-    /// Ends the pause, after a handshake that either side has begun.
+    /// Clears the backoff after a successful handshake in either direction.
     pub(crate) fn note_reached(&self, id: NodeId) {
         self.lock().remove(&id);
     }

@@ -17,18 +17,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard, mpsc, oneshot};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-/// How many requests may wait to be written to one connection.
+/// The maximum number of requests queued for sending on one connection.
 const OUTBOX_MAX: usize = 1024;
-/// How long a ping may take within one LAN, milliseconds.
+/// The ping timeout on a LAN.
 const PING_TIMEOUT_MS: u64 = 1_000;
 
-/// Why a request has no response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerCallError {
-    /// The request was not sent, so the peer has certainly not handled it.
+    /// The request was not sent, so the peer definitely did not handle it.
     #[error("node {0} cannot be reached: {1}")]
     NotSent(NodeId, WireError),
-    /// The request was sent, but no response came. The peer may have handled it.
+    /// The request was sent, so the peer may have handled it.
     #[error("node {0} did not answer; it may have handled the request")]
     NoAnswer(NodeId),
 }
@@ -42,8 +41,8 @@ struct PeerConnection {
     responses: Arc<AtomicU64>,
 }
 
-/// A request that was sent. Dropping it removes its entry from `waiting`, so that a late response
-/// is discarded.
+/// A request awaiting its response. Dropping it removes its entry from `pending`, so that a late
+/// response is discarded.
 struct Sent {
     number: u64,
     answer: oneshot::Receiver<Answered>,
@@ -57,23 +56,22 @@ impl Drop for Sent {
     }
 }
 
-/// The connections of this node for requests. The flag says whether one is for large writes.
+/// Sends requests to peers. Channels are keyed by node and by whether they carry large writes.
 pub(crate) struct Calls {
     local: Arc<Local>,
     lines: Mutex<BTreeMap<(NodeId, bool), Arc<CallLine>>>,
 }
 
 struct CallLine {
-    /// It stays locked while it connects.
+    /// The lock is held while connecting.
     connection: Arc<AsyncMutex<Option<PeerConnection>>>,
     number: AtomicU64,
-    /// How many connections it has had.
+    /// Incremented for each new connection.
     opened: Arc<AtomicU64>,
 }
 
 impl CallLine {
-    /// Drops the connection if no response at all has arrived since `responses` was read: it may
-    /// have died unnoticed.
+    /// Drops the connection if no response has arrived since `response_count` was read.
     fn give_up(&self, responses: u64) {
         let Ok(mut connection) = self.connection.try_lock() else {
             return;
@@ -95,8 +93,8 @@ impl Calls {
         }
     }
 
-    /// Sends a request to a member and waits for the response, for at most `ms` milliseconds plus
-    /// an allowance for the latency to that member.
+    /// Sends a request to a member and waits for the response. The timeout is extended to allow for
+    /// the latency to that member.
     ///
     /// # Errors
     /// See [`PeerCallError`]. After [`PeerCallError::NotSent`], a write was definitely not applied.
@@ -124,7 +122,8 @@ impl Calls {
             Ok(Ok(answered)) => Ok(answered),
             Ok(Err(_)) => Err(PeerCallError::NoAnswer(to)),
             Err(_) => {
-                // A connection that is newer than the request has not had the whole time to respond.
+                // Keep a connection opened after the request began, because it hasn't had the full
+                // timeout to respond.
                 if line.opened.load(Ordering::Relaxed) == opened {
                     line.give_up(sent.responses);
                 }
@@ -133,7 +132,7 @@ impl Calls {
         }
     }
 
-    /// Connects to a member if there is no connection, and measures the round trip.
+    /// Measures the round-trip time to a member, connecting first if necessary.
     pub(crate) async fn ping(&self, to: NodeId) -> Option<Pong> {
         let (line, address) = (self.line(to, false), self.local.member(to)?.peer);
         drop(self.connected(&line, to, address).await.ok()?);
@@ -172,8 +171,8 @@ impl Calls {
         let needs_protocol = call.needs_protocol();
         let frame = Bytes::from(codec::encode(&Numbered { number, body: call }));
         let connection = self.connected(line, to, address).await?;
-        // A node that cannot read a request closes the connection, and other requests would fail
-        // with it.
+        // A node closes the connection if it cannot decode a request, which would fail other
+        // requests too.
         if needs_protocol
             .is_some_and(|protocol| self.local.known_peers.speaks_less_than(to, protocol))
         {
@@ -185,8 +184,8 @@ impl Calls {
         open.post(number, frame)
     }
 
-    /// Returns the line's open connection. A new connection is established in a separate task,
-    /// because over long distances that takes longer than a request may wait.
+    /// Returns the channel's connection. Connecting happens in a separate task, because on a slow
+    /// link it can outlast the request's timeout.
     async fn connected(
         &self,
         line: &CallLine,
@@ -218,12 +217,13 @@ impl PeerConnection {
         let responses = Arc::new(AtomicU64::new(0));
         let (answered, count) = (waiting.clone(), responses.clone());
         tokio::spawn(async move {
-            // The queue closes when either branch ends, so no later request can count as sent.
+            // The outbox closes when either branch finishes, so later requests are reported as not
+            // sent.
             tokio::select! {
                 _ = write_queued(sink, queued) => {}
                 () = deliver(source, &answered, &count) => {}
             }
-            // Dropping the senders tells all waiting callers at once that no response will come.
+            // Dropping the senders fails all pending requests immediately.
             answered
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
@@ -236,7 +236,6 @@ impl PeerConnection {
         }
     }
 
-    /// Queues a request.
     fn post(&self, number: u64, frame: Bytes) -> Result<Sent, WireError> {
         let (reply, answer) = oneshot::channel();
         self.waiting
@@ -265,7 +264,7 @@ fn forget(waiting: &PendingCalls, number: u64) {
         .remove(&number);
 }
 
-/// Hands each response to the caller that waits for it, until the connection ends.
+/// Routes each response to its caller until the connection closes.
 async fn deliver(
     mut source: impl Stream<Item = Result<BytesMut, std::io::Error>> + Unpin,
     waiting: &PendingCalls,

@@ -37,8 +37,8 @@ pub(crate) async fn run(local: Arc<Local>, calls: Arc<Calls>) {
     }
 }
 
-/// Saves each change of the dispute. Otherwise, a disputed node that restarts without its opponents
-/// would copy its state to backups and to other members.
+/// Persists the dispute whenever it changes. Otherwise, a disputed node that restarts while the
+/// disagreeing nodes are down would copy its state to backups and other members.
 pub(crate) async fn save_disputes(local: Arc<Local>) {
     loop {
         local.dispute.changed.notified().await;

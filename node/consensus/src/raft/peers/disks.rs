@@ -11,13 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What this node knows about disks, including its own.
+/// The known state of each member's disk, including this node's.
 pub(crate) struct Disks {
     file: HistoryFile,
-    /// Newer than the facts in `file`.
+    /// May be ahead of the copy in `file`.
     memory: Mutex<DiskMemory>,
-    /// Whether this process has recorded on its disk that it was up to date. Also `true` if a full
-    /// disk refused the record.
+    /// Whether this process has recorded on disk that it was up to date. Also `true` if that write
+    /// failed because the disk is full.
     has_served: AtomicBool,
 }
 
@@ -31,15 +31,15 @@ impl Disks {
         }
     }
 
-    /// Records the start of this node. If the disk is full, the start is not recorded. The other
-    /// members accept that, because the disk still has the last start that they know. Blocking.
+    /// Records that this node has started. Blocks on disk I/O. A failed write is harmless, because
+    /// the disk still contains the last start that the other members know about.
     pub(crate) fn begin(&self, number: u64) {
         if let Err(error) = self.file.change(|history| history.starts.begin(number)) {
             tracing::warn!(%error, "the node cannot record its start");
         }
     }
 
-    /// What this node reports about its own disk. `last` is the last entry of its log.
+    /// Returns the disk state that this node reports to its peers.
     pub(crate) fn own(&self, last: LogIndex) -> DiskFacts {
         DiskFacts {
             starts: self.file.read().starts,
@@ -47,8 +47,7 @@ impl Disks {
         }
     }
 
-    /// Records what a proven node has reported about its disk, and what it remembers about the disk
-    /// of this node.
+    /// Records an authenticated peer's report on its own disk and on this node's disk.
     pub(crate) fn hear(
         &self,
         from: NodeId,
@@ -59,14 +58,13 @@ impl Disks {
         self.memory().hear(from, theirs, mine, own);
     }
 
-    /// Whether another member remembers a later state of this disk. Such a node must not lead
-    /// before it has caught up.
+    /// Whether another member has seen a later state of this node's disk. If so, this node must not
+    /// become leader until it has caught up.
     pub(crate) fn went_back(&self) -> bool {
         self.memory().went_back()
     }
 
-    /// What is wrong with the disk of the node `me`, and what to do; `None` if no member remembers
-    /// a later state of it.
+    /// Describes the problem and its remedy if this node's disk was rolled back.
     pub(crate) fn own_fault(&self, me: NodeId) -> Option<String> {
         let accusers: Vec<_> = self
             .memory()
@@ -83,16 +81,16 @@ impl Disks {
         })
     }
 
-    /// What this node remembers about a member's disk.
+    /// Returns the last known state of a member's disk.
     pub(crate) fn known(&self, id: NodeId) -> Option<KnownDisk> {
         self.memory().known.get(&id).cloned()
     }
 
-    /// Decides whether the node `me` may work with a member. `silent` has the voters whose release
-    /// does not report about disks. Returns whether the log of that member may have become shorter.
+    /// Checks a peer's disk for a rollback, and returns whether its log may have shrunk.
+    /// `legacy_voters` run releases that don't report their disk state.
     ///
     /// # Errors
-    /// What is wrong and what to do, for the operator.
+    /// Returns the problem and its remedy if the peer must be rejected.
     pub(crate) fn admit(
         &self,
         peer: NodeId,
@@ -128,7 +126,6 @@ impl Disks {
         }
     }
 
-    /// What this node sends to the other members while it leads.
     pub(crate) fn tell(
         &self,
         me: NodeId,
@@ -137,18 +134,17 @@ impl Disks {
         self.memory().tell(me, self.own(0).starts, acknowledged)
     }
 
-    /// Takes over what the leader knows.
     pub(crate) fn learn(&self, reported: BTreeMap<NodeId, KnownDisk>) {
         self.memory().learn(reported);
     }
 
-    /// Whether the disk says that this process was up to date with its cluster. Before that, the
-    /// node serves nothing.
+    /// Whether this process has recorded on disk that it was up to date. The node must not serve
+    /// requests until then.
     pub(crate) fn has_served(&self) -> bool {
         self.has_served.load(Ordering::Relaxed)
     }
 
-    /// Whether a member has started again since this node last stored what it remembers.
+    /// Whether any member has restarted since the last save.
     pub(crate) fn is_outdated(&self) -> bool {
         let kept = self.file.read().members;
         let start = |known: &KnownDisk| (known.starts.count, known.starts.recent.last().copied());
@@ -158,8 +154,8 @@ impl Disks {
             .any(|(id, known)| kept.get(id).map(start) != Some(start(known)))
     }
 
-    /// Stores what this node remembers, and that this process was up to date. If the disk is full,
-    /// the node continues without this record. Blocking.
+    /// Persists the members' disk states and records that this process was up to date. Blocks on
+    /// disk I/O. If the disk is full, the node continues without the record.
     pub(crate) fn keep(&self) {
         let known = self.memory().known.clone();
         let kept = self.file.change(|history| {

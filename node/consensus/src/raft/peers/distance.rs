@@ -4,17 +4,17 @@ use curfew_model::domain::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// How many measurements of one node count. Only the shortest is used: the others have also waited
-/// for a processor or a lost packet.
+/// The number of samples retained per node. Only the minimum is used, because the others include
+/// scheduling delays or retransmissions.
 const SAMPLES_MAX: usize = 32;
-/// With fewer measurements, a busy moment can look like distance.
+/// With fewer samples, a load spike could be mistaken for network latency.
 const SAMPLES_CERTAIN: usize = 8;
-/// The longest round trip on earth, milliseconds. It stands in for one that is not measured yet.
+/// The longest intercontinental round-trip time, assumed for nodes that have not been measured.
 pub(crate) const EARTH_MS: u64 = 350;
-/// TCP waits at least 200 ms before it sends a packet again. This is the time for two losses.
+/// Allows for two lost packets, given TCP's minimum retransmission timeout of 200 ms.
 const RETRANSMISSIONS_MS: u64 = 400;
 
-/// The last round trips to each node, microseconds.
+/// Recent round-trip times to each node, in microseconds.
 #[derive(Default)]
 pub(crate) struct RoundTrips(Mutex<BTreeMap<NodeId, VecDeque<u64>>>);
 
@@ -26,29 +26,29 @@ impl RoundTrips {
         samples.truncate(SAMPLES_MAX);
     }
 
-    /// Notes the round trip of a handshake, unless there is a measurement. So the first request to a far
-    /// node has enough time.
+    /// Seeds an unmeasured node with the handshake's round-trip time, so that the first request to
+    /// a distant node doesn't time out.
     pub(crate) fn note_first(&self, id: NodeId, took_us: u64) {
         self.lock().entry(id).or_insert_with(|| [took_us].into());
     }
 
-    /// The round trip to a node, microseconds; `None` before the first measurement.
+    /// Returns the round-trip time to a node, or `None` if it has not been measured.
     pub(crate) fn us_to(&self, id: NodeId) -> Option<u64> {
         self.lock().get(&id)?.iter().min().copied()
     }
 
-    /// The same in whole milliseconds, so that it is 0 within one LAN.
+    /// Returns the round-trip time rounded down to milliseconds, which is 0 on a LAN.
     pub(crate) fn ms_to(&self, id: NodeId) -> Option<u64> {
         self.us_to(id).map(|us| us / 1000)
     }
 
-    /// The round trip in microseconds, once it is certain enough to move the leader, or to warn.
+    /// Returns the round-trip time once there are enough samples to justify a leadership transfer
+    /// or a warning.
     pub(crate) fn certain_us_to(&self, id: NodeId) -> Option<u64> {
         let is_certain = self.lock().get(&id)?.len() >= SAMPLES_CERTAIN;
         self.us_to(id).filter(|_| is_certain)
     }
 
-    /// The [`slack_ms`] for a node.
     pub(crate) fn slack_ms_to(&self, id: NodeId) -> u64 {
         self.ms_to(id).map_or(0, slack_ms)
     }
@@ -58,9 +58,9 @@ impl RoundTrips {
     }
 }
 
-/// How much to extend a LAN timeout for a given round-trip time, in milliseconds. This covers the
-/// four round trips of a new connection and, from 20 ms up, two lost packets. The function is
-/// continuous, so a slightly inflated measurement on a busy machine has little effect.
+/// Returns how much to extend a LAN timeout for a given round-trip time. This covers the four round
+/// trips of a new connection and, from 20 ms up, two lost packets. The function is continuous, so a
+/// slightly inflated measurement has little effect.
 pub(crate) const fn slack_ms(round_trip_ms: u64) -> u64 {
     let for_losses = round_trip_ms.saturating_mul(20);
     let for_losses = if for_losses < RETRANSMISSIONS_MS {
@@ -71,13 +71,13 @@ pub(crate) const fn slack_ms(round_trip_ms: u64) -> u64 {
     round_trip_ms.saturating_mul(4).saturating_add(for_losses)
 }
 
-/// What the network adds to a write at an average voter, under a leader with these round trips to the
-/// other voters: the way to the leader, and the leader's way to a majority.
+/// Estimates a write's network latency from the leader's RTTs to the other voters: the average RTT
+/// for forwarding, plus the RTT to a quorum.
 pub(crate) fn write_us(trips_us: Vec<u64>) -> u64 {
     trips_us.iter().sum::<u64>() / (trips_us.len() as u64 + 1) + majority_trip(trips_us)
 }
 
-/// The round trip in which a leader reaches a majority, from those to the other voters.
+/// Returns the leader's RTT to a quorum, given its RTTs to the other voters.
 pub(crate) fn majority_trip(mut trips: Vec<u64>) -> u64 {
     trips.push(0);
     trips.sort_unstable();

@@ -10,8 +10,8 @@ use curfew_platform::clock::BootTime;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// How long another cluster is reported after it was last seen, in milliseconds. A running cluster
-/// is seen more often than this.
+/// How long another cluster is reported after it was last seen. A running cluster is seen more
+/// often than this.
 const REPORTED_MS: u64 = 15_000;
 
 /// Which of two clusters was replaced by the other.
@@ -32,7 +32,7 @@ pub struct OtherCluster {
     pub own: ClusterId,
     /// The ID of the other cluster.
     pub other: ClusterId,
-    /// Which of them is the old one.
+    /// Which of the two clusters was replaced.
     pub old: OldCluster,
 }
 
@@ -69,7 +69,7 @@ pub(crate) struct ForeignMember {
     pub(crate) node_id: NodeId,
 }
 
-/// What this node has heard of the cluster.
+/// Evidence of an existing cluster, collected from handshakes.
 #[derive(Default)]
 pub(crate) struct FormerCluster {
     caller: Mutex<Option<ForeignMember>>,
@@ -79,9 +79,9 @@ pub(crate) struct FormerCluster {
 }
 
 impl FormerCluster {
-    /// Notes a node that has connected to this one. Members connect only to members, so this node
-    /// was one. The caller has not proven itself: a node that has lost its data has also lost the
-    /// cluster secret.
+    /// Records an inbound connection. Members only dial other members, so this node must have been
+    /// one. The peer is not authenticated, because a node that lost its data also lost the cluster
+    /// secret.
     pub(crate) fn note_caller(&self, hello: &Hello) {
         if let Some(cluster) = cluster_of(hello) {
             *lock(&self.caller) = Some(ForeignMember {
@@ -91,8 +91,7 @@ impl FormerCluster {
         }
     }
 
-    /// Notes a node to which this one has connected, and which has proven that it has the cluster
-    /// secret.
+    /// Records an outbound connection to a node that proved it has the cluster secret.
     pub(crate) fn note_answer(&self, hello: &Hello) {
         if let Some(cluster) = cluster_of(hello) {
             *lock(&self.answered) = Some(cluster);
@@ -117,7 +116,7 @@ impl FormerCluster {
     }
 }
 
-/// The cluster of a member. A node that is forming a cluster knows no members yet.
+/// Returns the peer's cluster ID, unless that cluster is still forming.
 fn cluster_of(hello: &Hello) -> Option<ClusterId> {
     hello.cluster.filter(|_| !hello.members.is_empty())
 }

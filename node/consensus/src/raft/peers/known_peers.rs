@@ -1,5 +1,4 @@
-//! What this node knows about other nodes: what each announced in its last handshake, why a
-//! connection was rejected, and which members are receiving a snapshot from this node.
+//! Per-peer state: handshake information, rejection reasons, and snapshot transfers in progress.
 
 use super::wire::{Place, WireError};
 use curfew_model::domain::{NodeId, StoreUuid};
@@ -7,13 +6,13 @@ use curfew_platform::clock::{BootTime, Clock};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What a proven peer has said about itself in its last handshake.
+/// The information that an authenticated peer sent in its last handshake.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Announced {
-    /// The newest peer protocol that it speaks.
+    /// The newest protocol version that the peer supports.
     pub(crate) protocol: u32,
     pub(crate) release: String,
-    /// The ids of its cluster secrets. The first one wraps keys.
+    /// The IDs of the peer's cluster secrets. The first secret wraps keys.
     pub(crate) secret_ids: Vec<[u8; 8]>,
 }
 
@@ -46,7 +45,7 @@ impl KnownPeers {
             .map(|announced| announced.protocol)
     }
 
-    /// Whether a node has announced only peer protocols below this one.
+    /// Whether a node is known to support only older protocol versions.
     pub(crate) fn speaks_less_than(&self, id: NodeId, protocol: u32) -> bool {
         self.announced_protocol(id)
             .is_some_and(|newest| newest < protocol)
@@ -56,12 +55,12 @@ impl KnownPeers {
         lock(&self.places).insert(id, place);
     }
 
-    /// How well a node suits as the leader; `None` if it did not answer the last ping, or stops.
+    /// Returns `None` if the node missed the last ping or is ineligible to lead.
     pub(crate) fn place(&self, id: NodeId) -> Option<Place> {
         *lock(&self.places).get(&id)?
     }
 
-    /// Records whether one side refused the other in a connection attempt.
+    /// Records whether a connection attempt was rejected by either side.
     pub(crate) fn note_dialled(&self, id: NodeId, error: Option<&WireError>) {
         let refusal = error.and_then(WireError::refusal).map(|why| PeerRefusal {
             why: why.to_owned(),
@@ -74,13 +73,13 @@ impl KnownPeers {
         };
     }
 
-    /// Whether this peer has last refused this node as removed.
+    /// Whether the peer rejected the last handshake because this node was removed.
     pub(crate) fn says_removed(&self, id: NodeId) -> bool {
         let refusals = lock(&self.refusals);
         refusals.get(&id).is_some_and(|it| it.is_this_node_removed)
     }
 
-    /// The refusals between this node and `members`.
+    /// Describes the rejected handshakes between this node and `members`.
     pub(crate) fn refusals(&self, members: &[(NodeId, StoreUuid)]) -> Option<String> {
         let refusals = lock(&self.refusals);
         let of_members = refusals
@@ -97,17 +96,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The leader keeps no entries for a member that was silent for this long, milliseconds.
+/// The leader stops retaining entries for a member that has been unreachable for this long.
 pub(crate) const AWAY_MS: u64 = 3_000;
 
-/// The members that receive a snapshot from this node, or did so recently. The log keeps the
-/// entries that such a member needs next. A member may acknowledge nothing while it installs a
-/// snapshot.
+/// The members that are receiving a snapshot or recently received one. The leader retains the
+/// entries that they need next, even though they may not respond during installation.
 #[derive(Default)]
 pub(crate) struct SnapshotReceivers(Mutex<BTreeMap<NodeId, Option<BootTime>>>);
 
 impl SnapshotReceivers {
-    /// Counts `id` as a receiver until the returned value is dropped, and for [`AWAY_MS`] after.
+    /// Registers `id` as a receiver until [`RETENTION_TIMEOUT_MS`] after the guard is dropped.
     pub(crate) fn enter<'a>(&'a self, clock: &'a Clock, id: NodeId) -> SendingSnapshot<'a> {
         let now = clock.boot();
         let mut receivers = self.lock();
@@ -135,7 +133,7 @@ fn is_present(ended: Option<BootTime>, now: BootTime) -> bool {
     ended.is_none_or(|at| now.ms_since(at) < AWAY_MS)
 }
 
-/// A snapshot on its way to a member.
+/// Marks a snapshot transfer as finished when dropped.
 pub(crate) struct SendingSnapshot<'a> {
     receivers: &'a SnapshotReceivers,
     clock: &'a Clock,

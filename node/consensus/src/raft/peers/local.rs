@@ -34,86 +34,76 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
-/// The Raft settings of a node.
 #[derive(Clone, Debug)]
 pub struct ConsensusSettings {
-    /// This node's id.
     pub node_id: NodeId,
     /// The commit from which the binary was built.
     pub commit: &'static str,
-    /// Its addresses as others reach them.
     pub advertised: Advertised,
-    /// Where it serves applications.
     pub endpoints: ClientEndpoints,
-    /// The settings that it passes on to a node that it admits.
+    /// The settings passed on to nodes that join through this one.
     pub inherited: Inherited,
-    /// The nodes that form the cluster together, including this one. Empty on a node that forms a
-    /// cluster alone, or joins one.
+    /// The initial members, including this node. Empty if this node forms a single-node cluster or
+    /// joins an existing one.
     pub peers: Vec<Peer>,
-    /// How long an empty node listens for members of a cluster before it forms one alone,
-    /// milliseconds.
+    /// How long an empty node waits to be contacted by an existing cluster before forming its own.
     pub listening_ms: u64,
-    /// Addresses of members. A new node waits to be added to their cluster. A member looks there
-    /// for members that have moved.
+    /// Seed addresses. A new node waits to be added to their cluster, and a member uses them to
+    /// find peers whose addresses have changed.
     pub join: Vec<String>,
-    /// Milliseconds between heartbeats.
+    /// The heartbeat interval.
     pub heartbeat_ms: u64,
-    /// The shortest election timeout, milliseconds.
+    /// The minimum election timeout.
     pub election_min_ms: u64,
-    /// The longest election timeout, milliseconds. A node that has had a leader first waits as long.
+    /// The maximum election timeout. A node that loses its leader also waits this long before its
+    /// election timer starts.
     pub election_max_ms: u64,
-    /// Whether the round trips between the voters lengthen these two.
+    /// Whether election timeouts grow with the round-trip time between voters.
     pub elections_follow_distance: bool,
-    /// The leader transfers the leadership to a voter with a higher value.
+    /// The leader transfers leadership to a voter with a higher priority.
     pub leader_priority: u64,
-    /// Milliseconds between two read-index requests that keep this node fresh.
+    /// The interval between the read-index requests that keep this node fresh.
     pub refresh_interval_ms: u64,
-    /// A snapshot is due only when the log has at least this many entries since the last one.
+    /// The minimum number of log entries between snapshots.
     pub snapshot_min_entries: u64,
-    /// In addition, the number of these entries must be at least this percentage of the sessions in
-    /// the state.
+    /// The minimum number of log entries between snapshots, as a percentage of the session count.
     pub snapshot_state_share_percent: u64,
-    /// How many entries before a snapshot stay in the log, so that a follower that is slightly
-    /// behind needs no snapshot.
+    /// The number of entries retained before a snapshot, so that a slightly lagging follower can
+    /// catch up from the log.
     pub log_keep_entries: u64,
-    /// [`Cluster::member_protocols`](crate::raft::Cluster::member_protocols) of an earlier process
-    /// of this node.
+    /// The [`Cluster::member_protocols`](crate::raft::Cluster::member_protocols) saved before the
+    /// last restart.
     pub recorded_protocols: BTreeMap<NodeId, u32>,
-    /// The periodic tasks that this node does not run.
     pub disabled_tasks: DisabledTasks,
 }
 
 impl ConsensusSettings {
-    /// Whether this node forms a cluster without other nodes.
     pub(crate) fn forms_alone(&self) -> bool {
         self.join.is_empty() && self.peers.iter().all(|peer| peer.node_id == self.node_id)
     }
 }
 
-/// The addresses of a node as others reach them.
+/// The addresses at which peers and clients reach a node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Advertised {
-    /// Address of the peer listener.
     pub peer: String,
-    /// Address of the API listener.
     pub api: String,
 }
 
-/// One of the nodes that form a cluster together.
+/// An initial member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// Its id.
     pub node_id: NodeId,
-    /// Address of its peer listener.
+    /// The peer listener's address.
     pub peer: String,
-    /// Address of its API listener.
+    /// The API listener's address.
     pub api: String,
 }
 
-/// The version of this release, for peers and operators.
+/// The version reported to peers and operators.
 pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// What the cluster module and the peer protocol both need of this node.
+/// The node state shared by the cluster module and the peer protocol.
 pub(crate) struct Local {
     pub(crate) settings: ConsensusSettings,
     pub(crate) store: Opened,
@@ -137,10 +127,8 @@ pub(crate) struct Local {
     pub(crate) spares: Spares,
     peer_warnings: PeerWarnings,
     pub(crate) disks: Disks,
-    /// Whether the data of this node contradicts the cluster.
     pub(crate) contradiction: Contradiction,
     pub(crate) dispute: Dispute,
-    /// The writes of this process whose callers wait.
     pub(crate) open_writes: Arc<OpenWrites>,
     pub(crate) former_cluster: FormerCluster,
     moved_members: MovedMembers,
@@ -148,7 +136,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// The node before openraft runs; [`Self::set_raft`] adds it.
+    /// Creates the node state. Call [`Self::set_raft`] once openraft has started.
     pub(crate) fn new(
         settings: ConsensusSettings,
         store: Opened,
@@ -187,7 +175,7 @@ impl Local {
         }
     }
 
-    /// Logs a warning about the peer at an address. A repeated warning is only counted for a while.
+    /// Logs a rate-limited warning. `address` identifies the peer, if there is one.
     pub(crate) fn warn_of_peer(&self, address: &str, reason: &str, what: &'static str) {
         self.peer_warnings
             .warn(self.clock.boot(), address, reason, what);
@@ -241,30 +229,30 @@ impl Local {
         }
     }
 
-    /// The handle of openraft; `None` while it starts, and when the data of this node contradicts
-    /// the cluster.
+    /// Returns the Raft handle, or `None` during startup or after an inconsistency has stopped this
+    /// node.
     pub(crate) fn raft(&self) -> Option<&Raft> {
         self.raft
             .get()
             .filter(|_| self.contradiction.why().is_none())
     }
 
-    /// The same, until the node stops it. openraft logs each later request as an error.
+    /// Like [`Self::raft`], but returns `None` after shutdown, when openraft would log every call
+    /// as an error.
     pub(crate) fn running_raft(&self) -> Option<&Raft> {
         self.raft()
             .filter(|_| !self.is_stopped.load(Ordering::Relaxed))
     }
 
-    /// What this node reports about its own disk.
     pub(crate) fn disk_facts(&self) -> DiskFacts {
         self.disks
             .own(self.store.log.state().last.map_or(0, |last| last.index))
     }
 
-    /// Decides whether this node may work with a member, by what both know about its disk.
+    /// Checks whether a member's disk was rolled back.
     ///
     /// # Errors
-    /// What is wrong and what to do, for the operator.
+    /// Returns the problem and its remedy if the peer must be rejected.
     pub(crate) async fn admit_disk(&self, peer: NodeId) -> Result<(), String> {
         let Some(membership) = self
             .effective_membership()
@@ -283,7 +271,7 @@ impl Local {
             .collect();
         let is_shorter = self.disks.admit(peer, self.node_id(), &voters, &silent)?;
         if let Some(raft) = self.raft().filter(|_| is_shorter && self.is_leader()) {
-            // Without this, openraft would go on from the entries that the member had before.
+            // Otherwise, openraft would resume from the member's previous matched index.
             let _ = raft.trigger().allow_next_revert(&peer, true).await;
         }
         Ok(())
@@ -297,13 +285,12 @@ impl Local {
         self.draining.load(Ordering::Relaxed)
     }
 
-    /// The effective membership: the last one in the log of this node, committed or not.
+    /// Returns the latest membership in this node's log, whether or not it is committed.
     pub(crate) fn effective_membership(&self) -> Option<Arc<StoredMembershipOf<Engine>>> {
         self.raft()
             .map(|raft| raft.metrics().borrow_watched().membership_config.clone())
     }
 
-    /// The last membership that is known to be committed.
     pub(crate) fn committed_membership(&self) -> Option<Arc<StoredMembershipOf<Engine>>> {
         self.raft().map(|raft| {
             raft.metrics()
@@ -313,7 +300,7 @@ impl Local {
         })
     }
 
-    /// The members of the effective membership and their stores, by id.
+    /// Returns the node and store IDs in the effective membership, sorted by node ID.
     pub(crate) fn members(&self) -> Vec<(NodeId, StoreUuid)> {
         self.effective_membership().map_or_else(Vec::new, |stored| {
             stored
@@ -323,25 +310,25 @@ impl Local {
         })
     }
 
-    /// A member of the effective membership.
+    /// Looks up a node in the effective membership.
     pub(crate) fn member(&self, id: NodeId) -> Option<Member> {
         self.effective_membership()
             .and_then(|stored| stored.get_node(&id).cloned())
     }
 
-    /// The last entry that this node has both applied and synced.
+    /// Returns the last index that this node has both applied and synced.
     pub(crate) fn durable_index(&self) -> u64 {
         let synced = self.store.log.synced().borrow().map_or(0, |it| it.index);
         synced.min(self.view.read().last_applied())
     }
 
-    /// Whether this node votes in the effective membership.
+    /// Whether this node is a voter in the effective membership.
     pub(crate) fn is_voter(&self) -> bool {
         self.effective_membership()
             .is_some_and(|stored| stored.voter_ids().any(|id| id == self.node_id()))
     }
 
-    /// The voters of the effective membership, without this node.
+    /// Returns the voters in the effective membership, excluding this node.
     pub(crate) fn other_voters(&self) -> Vec<NodeId> {
         self.effective_membership().map_or_else(Vec::new, |stored| {
             let voters = stored.voter_ids();
@@ -349,14 +336,12 @@ impl Local {
         })
     }
 
-    /// The longest round trip to a voter that this node has measured, milliseconds.
     pub(crate) fn farthest_voter_ms(&self) -> u64 {
         let voters = self.other_voters().into_iter();
         let trips = voters.filter_map(|id| self.round_trips.ms_to(id));
         trips.max().unwrap_or(0)
     }
 
-    /// How well this node suits as the leader.
     pub(crate) fn place(&self) -> Place {
         let voters = self.other_voters().into_iter();
         let trips: Option<_> = voters
@@ -368,14 +353,14 @@ impl Local {
         }
     }
 
-    /// The vote of this node now; `None` if its disk went back, and may have forgotten a later one.
+    /// Returns this node's vote, or `None` if a disk rollback may have lost a later one.
     pub(crate) async fn reliable_vote(&self) -> Option<Vote> {
         let vote = self.read_raft_state(|state| to_vote(state.vote_ref()));
         vote.await.filter(|_| !self.disks.went_back())
     }
 
-    /// Reads the state of openraft at one moment; its metrics can lag behind. The caller may give up
-    /// meanwhile, which `with_raft_state` would log as an error.
+    /// Reads openraft's state directly, because its metrics can lag. Unlike `with_raft_state`, this
+    /// doesn't log an error if the caller cancels.
     pub(crate) async fn read_raft_state<V: Send + 'static>(
         &self,
         read: impl FnOnce(&RaftState<Engine>) -> V + Send + 'static,
@@ -388,23 +373,21 @@ impl Local {
         answer.await.ok()
     }
 
-    /// The latency allowance added to the timeout of a step that needs a quorum, in milliseconds.
+    /// Returns the latency allowance to add to the timeout of a step that needs a quorum.
     pub(crate) fn slack_ms(&self) -> u64 {
         slack_ms(self.farthest_voter_ms())
     }
 
-    /// The leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.raft()
             .and_then(|raft| raft.metrics().borrow_watched().current_leader)
     }
 
-    /// Whether this node is the leader.
     pub(crate) fn is_leader(&self) -> bool {
         self.leader() == Some(self.node_id())
     }
 
-    /// The newest peer protocol that this node speaks.
+    /// Returns the newest peer protocol version that this node supports.
     pub(crate) fn protocol(&self) -> u32 {
         faults::enabled()
             .and_then(|faults| faults.protocol)
@@ -417,8 +400,8 @@ impl Local {
         bounds.last.is_none() && bounds.last_purged.is_none() && self.members().is_empty()
     }
 
-    /// The addresses at which to try a node: `recorded`, and its current address if it has moved.
-    /// Fault injection can replace both.
+    /// Returns the addresses to try for a node: `recorded`, and its current address if it has
+    /// moved. Fault injection can override both.
     pub(crate) fn addresses_of(&self, id: NodeId, recorded: &str) -> Vec<String> {
         match faults::enabled().and_then(|faults| faults.peer_addresses.get(&id)) {
             Some(other) => vec![other.clone()],
@@ -429,14 +412,14 @@ impl Local {
         }
     }
 
-    /// Notes an address at which a member responds.
+    /// Records an address at which a member is reachable.
     pub(crate) fn note_address(&self, id: NodeId, address: &str) {
         if let Some(member) = self.member(id) {
             self.moved_members.note(id, &member.peer, address);
         }
     }
 
-    /// The newest address that this node knows of each other member.
+    /// Returns the latest known address of every other member.
     pub(crate) fn newest_addresses(&self) -> Vec<(NodeId, String)> {
         let Some(stored) = self.effective_membership() else {
             return Vec::new();
@@ -454,12 +437,12 @@ impl Local {
             .collect()
     }
 
-    /// The version and, after a `+`, the commit.
+    /// Returns the release as `version+commit`.
     pub(crate) fn release(&self) -> String {
         format!("{RELEASE}+{}", self.settings.commit)
     }
 
-    /// What a node has announced about itself. For this node: what it announces.
+    /// Returns the handshake information of any node, including this one.
     pub(crate) fn announced(&self, id: NodeId) -> Option<Announced> {
         if id == self.node_id() {
             return Some(Announced {
@@ -471,15 +454,14 @@ impl Local {
         self.known_peers.announced(id)
     }
 
-    /// The newest peer protocol that another node has announced to this one, in this process or an
-    /// earlier one.
+    /// Returns the protocol version that a peer last announced, even if that was before a restart.
     fn protocol_of(&self, id: NodeId) -> Option<u32> {
         self.known_peers
             .announced_protocol(id)
             .or_else(|| self.settings.recorded_protocols.get(&id).copied())
     }
 
-    /// The newest peer protocol of each other member, as far as this node knows it.
+    /// Returns the protocol version of every other member, where known.
     pub(crate) fn member_protocols(&self) -> BTreeMap<NodeId, u32> {
         let others = self
             .members()
@@ -490,9 +472,8 @@ impl Local {
             .collect()
     }
 
-    /// The members that have never announced a peer protocol to this node, with the addresses of
-    /// their peer listeners. A member without a key does not count: its last release cannot connect
-    /// any more.
+    /// Returns the IDs and peer addresses of members that have never announced a protocol version.
+    /// Members without a key are excluded, because their release is too old to connect.
     pub(crate) fn unheard_members(&self) -> Vec<(NodeId, String)> {
         let Some(stored) = self.effective_membership() else {
             return Vec::new();
@@ -505,16 +486,15 @@ impl Local {
             .collect()
     }
 
-    /// The newest peer protocol that all members speak, not counting the members that this node has
-    /// never heard.
+    /// Returns the lowest protocol version among the members whose version is known.
     pub(crate) fn heard_protocol(&self) -> u32 {
         self.member_protocols()
             .into_values()
             .fold(self.protocol(), u32::min)
     }
 
-    /// The newest peer protocol that every member certainly speaks. This includes members that are
-    /// down, because they will also read the entries that are written now.
+    /// Returns the newest protocol version that every member is known to support. This includes
+    /// members that are down, because they will later read the entries written now.
     pub(crate) fn common_protocol(&self) -> u32 {
         if self.unheard_members().is_empty() {
             self.heard_protocol()
@@ -523,7 +503,7 @@ impl Local {
         }
     }
 
-    /// The members that do not speak the newest protocol, or that this node has never heard.
+    /// Returns the members whose protocol version is outdated or unknown.
     pub(crate) fn earlier_releases(&self) -> Vec<NodeId> {
         let known = self.member_protocols();
         let older = known
@@ -533,32 +513,31 @@ impl Local {
         older.map(|(id, _)| id).chain(unheard).collect()
     }
 
-    /// The newest format level that entries may have now, so that every member can read them.
+    /// Returns the newest format level that every member can read.
     pub(crate) fn writable_level(&self) -> u32 {
         let common = self.common_protocol();
         match self.view.read().cluster() {
             None => common,
-            // Clusters record only the levels after this one.
+            // Levels up to `LAST_UNRECORDED_LEVEL` are not recorded in the cluster state.
             Some(facts) => common.min(LAST_UNRECORDED_LEVEL).max(facts.format_level),
         }
     }
 
-    /// The oldest protocol that this node accepts: members that speak an older one could not read
-    /// the log of the cluster.
+    /// Returns the oldest protocol version that this node accepts. Older peers could not read the
+    /// log.
     pub(crate) fn oldest_protocol(&self) -> u32 {
         let level = (self.view.read().cluster()).map_or(0, |facts| facts.format_level);
         level.max(OLDEST_PROTOCOL)
     }
 
-    /// The members with which the last handshake failed because one side refused the other, and
-    /// why.
+    /// Describes why handshakes with other members were rejected, if any were.
     pub(crate) fn refusals(&self) -> Option<String> {
         self.disks
             .own_fault(self.node_id())
             .or_else(|| self.known_peers.refusals(&self.members()))
     }
 
-    /// Whether a node is in the committed membership, with the store that the membership names.
+    /// Whether the committed membership contains the node with this store ID.
     pub(crate) fn is_member(&self, id: NodeId, store_uuid: StoreUuid) -> bool {
         let committed = self.committed_membership();
         committed.is_some_and(|stored| {

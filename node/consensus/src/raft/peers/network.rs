@@ -27,13 +27,12 @@ const VOTE_TIMEOUT_MS: u64 = 300;
 /// The delay before the next attempt to reach an unreachable peer.
 const BACKOFF_MS: u64 = 100;
 
-/// Makes a client for each peer.
+/// Creates a client for each peer.
 pub(crate) struct Network {
     pub(crate) local: Arc<Local>,
     pub(crate) calls: Arc<Calls>,
 }
 
-/// The client for one peer.
 pub(crate) struct PeerClient {
     local: Arc<Local>,
     calls: Arc<Calls>,
@@ -169,8 +168,8 @@ fn ballot(request: &VoteRequest<Engine>) -> VoteCall {
 }
 
 impl PeerClient {
-    /// The current address of the peer. openraft keeps its clients when a member changes its
-    /// address.
+    /// Returns the peer's current address. openraft reuses a client when the member's address
+    /// changes.
     fn address(&self) -> String {
         self.local
             .member(self.target)
@@ -179,8 +178,8 @@ impl PeerClient {
 
     async fn ballot(&self, call: PeerRequest) -> Result<VoteResponse<Engine>, RPCError<Engine>> {
         let answered = self.calls.ask(self.target, call, VOTE_TIMEOUT_MS).await?;
-        // This node may have learned only in the handshake for this request that its disk was
-        // restored from an older copy.
+        // The handshake for this request may have just revealed that this node's disk was rolled
+        // back.
         if self.local.disks.went_back() {
             return Err(unreachable(
                 &"another member has a newer disk and must become the leader",

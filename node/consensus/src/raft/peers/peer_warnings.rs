@@ -5,10 +5,9 @@ use curfew_platform::clock::BootTime;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// How long a warning is only counted after it was logged, milliseconds. The time doubles while the
-/// warning repeats.
+/// How long a warning is suppressed after being logged. The period doubles while the warning keeps
+/// recurring.
 const QUIET_MS: u64 = 60_000;
-/// The longest such time, milliseconds.
 const QUIET_MAX_MS: u64 = 3_600_000;
 /// How many different warnings can be logged within [`QUIET_MS`].
 const KINDS_MAX: usize = 64;
@@ -22,13 +21,12 @@ pub(crate) struct PeerWarnings(Mutex<BTreeMap<String, Logged>>);
 struct Logged {
     at: BootTime,
     quiet_ms: u64,
-    /// How often the warning has occurred since.
+    /// The number of occurrences since the warning was last logged.
     repeated: u64,
 }
 
 impl PeerWarnings {
-    /// Logs `what` with its reason, unless the same kind of warning about the same address was
-    /// logged recently.
+    /// Logs a warning unless a similar one was logged recently for the same address.
     pub(crate) fn warn(&self, now: BootTime, address: &str, reason: &str, what: &'static str) {
         if let Some(repeated) = self.repeated_if_due(now, address, reason) {
             let repeated = (repeated > 0).then_some(repeated);
@@ -36,10 +34,10 @@ impl PeerWarnings {
         }
     }
 
-    /// How often the warning was left out since it was last logged; `None` if it must not be logged
-    /// now.
+    /// Returns `None` if the warning should be suppressed, or otherwise the number of occurrences
+    /// suppressed since it was last logged.
     fn repeated_if_due(&self, now: BootTime, address: &str, reason: &str) -> Option<u64> {
-        // The numbers in a reason are ids, ports and versions, which the other side chooses.
+        // Ignore digits, because the peer controls the IDs, ports, and versions in the reason.
         let kind = reason
             .chars()
             .filter(|c| !c.is_ascii_digit())

@@ -1,5 +1,5 @@
-//! Responds to peer requests. All requests from members, except those about votes, are passed to
-//! the cluster's handler.
+//! Serves peer requests. Pings and elections are handled here, and all other requests go to the
+//! cluster's handler.
 
 use super::handshake::known;
 use super::join::Decision;
@@ -22,13 +22,13 @@ use tokio::sync::{Semaphore, mpsc};
 /// connection's buffer.
 const REQUESTS_MAX: usize = 512;
 
-/// Handles what the peer protocol cannot decide itself.
+/// Handles the requests that need cluster-level logic.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Responds to a request of a member.
+    /// Responds to a member's request.
     fn respond(&self, from: &Hello, call: PeerRequest) -> impl Future<Output = Answered> + Send;
     /// Whether a node that is not a member may still send this request.
     fn takes_from_removed(&self, from: &Hello, call: &PeerRequest) -> bool;
-    /// Decides about a new node that has shown the secret of an invitation.
+    /// Decides whether to admit a new node that has presented a valid invitation secret.
     fn admit(&self, new: Newcomer) -> impl Future<Output = Decision> + Send;
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn in_same_cluster(local: &Local, hello: &Hello) -> bool {
     mine.is_some() && hello.cluster == mine
 }
 
-/// Responds to the requests of one connection, in any order, until it ends.
+/// Serves requests concurrently until the connection closes.
 pub(crate) async fn serve<H: Handler>(
     local: &Arc<Local>,
     handler: &Arc<H>,
@@ -86,7 +86,7 @@ async fn take_requests<H: Handler>(
     }
 }
 
-/// A refusal with one of the codes `REFUSED_...`.
+/// Builds a rejection with one of the `REJECTED_*` codes.
 pub(crate) fn refuse(code: u8, detail: impl Into<String>) -> Answered {
     Answered::Refused(CallRefusal {
         code,
@@ -109,8 +109,8 @@ async fn respond(
             place: (!local.is_draining() && !local.disks.went_back()).then(|| local.place()),
             durable_index: local.durable_index(),
         }),
-        // Requests about votes need no committed membership. But a removed node is refused, because
-        // its connection may be older than its removal. All other requests are for members only.
+        // Election requests don't require a committed membership. Removed nodes are still rejected
+        // here, because a connection may predate the removal.
         PeerRequest::Vote(_) | PeerRequest::PreVote(_) | PeerRequest::Transfer(_)
             if known(local, hello.node_id).retired =>
         {

@@ -21,15 +21,14 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
-/// The range for the limit of simultaneous handshakes. There is a limit because any machine can
-/// open a connection.
+/// Bounds for the concurrent handshake limit, which is needed because any machine can connect.
 const HANDSHAKES: RangeInclusive<usize> = 8..=32;
 
-/// What the server needs to handle a connection.
+/// The state shared by all inbound peer connections.
 pub(crate) struct PeerServer<H> {
     pub(crate) local: Arc<Local>,
     pub(crate) handler: Arc<H>,
-    /// Serves the peers after their handshakes.
+    /// The runtime that serves connections after the handshake.
     pub(crate) runtime: Handle,
 }
 
@@ -47,7 +46,8 @@ pub(crate) async fn serve<H: Handler>(server: Arc<PeerServer<H>>, listener: Boun
     let places = Arc::new(Semaphore::new(share.saturating_sub(handshakes.max)));
     metrics::gauge!(names::CONNECTIONS_MAX, "listener" => "peer")
         .set(u32::try_from(share).unwrap_or(u32::MAX));
-    // Create the counters now: an alert cannot see the increase of a counter that begins with 1.
+    // Initialize the counters to 0, because an alert can't detect an increase from a missing value
+    // to 1.
     ["idle", "full"]
         .into_iter()
         .for_each(|reason| count_closed(reason, 0));
@@ -80,8 +80,8 @@ struct Handshakes {
 }
 
 impl Handshakes {
-    /// Aborts the oldest handshake when there are too many. A peer needs only a few milliseconds,
-    /// and silent connections must not keep it out.
+    /// Aborts the oldest handshake if the limit is reached. A real peer needs only milliseconds,
+    /// and idle connections must not lock it out.
     async fn make_room(&mut self) {
         self.running.retain(|handshake| !handshake.is_finished());
         if self.running.len() >= self.max
@@ -99,7 +99,7 @@ fn count_closed(reason: &'static str, connections: u64) {
         .increment(connections);
 }
 
-/// Does the handshake, and serves a proven peer in its own task.
+/// Performs the handshake and spawns a task to serve the authenticated peer.
 async fn admit<H: Handler>(server: Arc<PeerServer<H>>, places: Arc<Semaphore>, stream: TcpStream) {
     let address = stream
         .peer_addr()
@@ -141,8 +141,8 @@ async fn admit<H: Handler>(server: Arc<PeerServer<H>>, places: Arc<Semaphore>, s
     });
 }
 
-/// Handles a new node. Once the node has shown its invitation, it does not count as a handshake any
-/// more.
+/// Handles a join request. The connection stops counting toward the handshake limit once its
+/// invitation is verified.
 async fn admit_guest<H: Handler>(server: &PeerServer<H>, secured: Secured) {
     match within(HANDSHAKE_TIMEOUT_MS, join::greet(&server.local, secured)).await {
         Ok(Some(guest)) => {
@@ -239,7 +239,7 @@ mod tests {
         let (first, second) = (silent(), silent());
         handshakes.make_room().await;
         assert!(!is_open(&first) && is_open(&second));
-        // A finished handshake takes no place.
+        // A finished handshake doesn't count toward the limit.
         while !done.is_finished() {
             tokio::task::yield_now().await;
         }

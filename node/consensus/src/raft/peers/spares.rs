@@ -7,7 +7,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// openraft has one connection for the entries, and one for the heartbeats.
+/// openraft uses one connection for entries and one for heartbeats.
 const PER_MEMBER: usize = 2;
 
 /// A member sends nothing on an unused connection, so any event means that it has closed.
@@ -15,7 +15,6 @@ fn is_open(frames: &mut Frames) -> bool {
     frames.next().now_or_never().is_none()
 }
 
-/// The spare connections to each member.
 #[derive(Default)]
 pub(crate) struct Spares(Mutex<BTreeMap<NodeId, Vec<Frames>>>);
 
@@ -27,7 +26,7 @@ impl Spares {
         spares.pop()
     }
 
-    /// Returns how many connections to a member are missing.
+    /// Returns how many more spare connections the member needs.
     pub(crate) fn missing(&self, id: NodeId) -> usize {
         let mut all = self.lock();
         let spares = all.entry(id).or_default();
@@ -39,7 +38,7 @@ impl Spares {
         self.lock().entry(id).or_default().push(frames);
     }
 
-    /// Closes the connections to all other members.
+    /// Closes the connections to members that don't match the predicate.
     pub(crate) fn keep(&self, is_kept: impl Fn(NodeId) -> bool) {
         self.lock().retain(|id, _| is_kept(*id));
     }

@@ -23,7 +23,7 @@ impl Stalls {
         self.lock().remove(&member);
     }
 
-    /// Describes the stalls of the members that are still relevant, and forgets the others.
+    /// Prunes expired and irrelevant stalls, and describes the rest.
     pub(crate) fn describe(&self, is_relevant: impl Fn(NodeId) -> bool) -> Option<String> {
         let mut stalls = self.lock();
         stalls.retain(|member, (_, expiry)| !expiry.has_passed() && is_relevant(*member));

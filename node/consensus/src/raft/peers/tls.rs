@@ -3,8 +3,8 @@
 //! A node presents a raw public key instead of a certificate (RFC 7250), so there are no expiration
 //! dates, authorities, or renewals. TLS proves that the peer holds the private key, but not whose
 //! key it is, so the `handshake` module compares the key with the membership. It also binds the
-//! proof of the cluster secret to [`Secured::binding`], which defeats a relay that terminates TLS
-//! on both sides.
+//! proof of the cluster secret to [`TlsConnection::binding`], which defeats a relay that terminates
+//! TLS on both sides.
 
 use super::wire::WireError;
 use crate::machine::TcpStream;
@@ -33,29 +33,28 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 /// The exporter label for the channel binding of a connection (RFC 9266).
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
-/// The ALPN protocol that a new node asks for (RFC 7301). Members ask for none.
+/// The ALPN protocol that a joining node requests (RFC 7301). Members don't use ALPN.
 const JOIN: &[u8] = b"curfew-join/1";
 /// The first byte of every TLS connection (RFC 8446, section 5.1).
 const HANDSHAKE_RECORD: u8 = 22;
 
-/// The private key of a node. The membership knows the node by this key.
+/// The private key that identifies a node to the cluster.
 #[derive(Clone)]
 pub struct NodeKey([u8; 32]);
 
 impl NodeKey {
-    /// Generates a new key.
     #[must_use]
     pub fn generate() -> Self {
         Self(random::bytes())
     }
 
-    /// The text form, which the node stores.
+    /// Encodes the key for storage.
     #[must_use]
     pub fn to_text(&self) -> String {
         URL_SAFE_NO_PAD.encode(self.0)
     }
 
-    /// Reads the text form; `None` if it is damaged.
+    /// Decodes a stored key, or returns `None` if it is malformed.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
         URL_SAFE_NO_PAD
@@ -73,15 +72,12 @@ impl fmt::Debug for NodeKey {
     }
 }
 
-/// A connection over TLS.
 pub(crate) struct Secured {
     pub(crate) stream: TlsStream<TcpStream>,
-    /// The hash of the peer's key.
     pub(crate) key: NodeKeyHash,
-    /// A value that only the two ends of this connection know.
+    /// The channel binding, which only the two ends of this connection know.
     pub(crate) binding: [u8; 32],
-    /// Whether the connecting side is a new node that wants to join, and the other side supports
-    /// that.
+    /// Whether the join protocol was negotiated.
     pub(crate) is_join: bool,
 }
 
@@ -137,7 +133,7 @@ impl Tls {
         })
     }
 
-    /// The hash of the key that this node shows.
+    /// Returns the hash of this node's public key.
     pub(crate) fn key(&self) -> NodeKeyHash {
         self.key
     }
@@ -218,7 +214,7 @@ fn hash_of(public_key: &[u8]) -> NodeKeyHash {
     )
 }
 
-/// Checks that the peer holds the private key for the public key that it shows. Accepts any key.
+/// Accepts any public key, provided that the peer holds the matching private key.
 #[derive(Debug)]
 struct AnyNode(Arc<CryptoProvider>);
 

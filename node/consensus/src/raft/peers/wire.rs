@@ -1,5 +1,5 @@
-//! The messages between nodes: length-prefixed frames with encoded messages. As in the log, the
-//! tags are part of the format.
+//! The peer protocol's messages, sent as length-prefixed frames. Enum tags are part of the wire
+//! format.
 
 use crate::machine::TcpStream;
 use bytes::Bytes;
@@ -23,34 +23,33 @@ use tokio::sync::mpsc;
 use tokio_rustls::TlsStream;
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
-/// The newest version of this protocol that this release speaks. It is also the newest format level
-/// of entries and rows.
+/// The newest supported protocol version, which is also the newest format level for entries and
+/// rows.
 pub(crate) const PROTOCOL: u32 = codec::NEWEST_LEVEL;
-/// The oldest version that this release still speaks.
+/// The oldest supported protocol version.
 pub(crate) const OLDEST_PROTOCOL: u32 = codec::OLDEST_LEVEL;
-/// The first version whose releases tell each other about their disks.
+/// The first version in which nodes exchange disk reports.
 pub(crate) const DISKS_SINCE: u32 = 14;
-/// The first version whose releases know [`PeerRequest::Announce`].
+/// The version that introduced [`PeerRequest::Announce`].
 pub(crate) const ANNOUNCE_SINCE: u32 = 14;
-/// The first version whose releases know [`PeerRequest::Clock`].
+/// The version that introduced [`PeerRequest::Clock`].
 const CLOCK_SINCE: u32 = 14;
-/// The first version whose releases know [`PeerRequest::OlderVerifiers`].
+/// The version that introduced [`PeerRequest::OlderVerifiers`].
 const OLDER_VERIFIERS_SINCE: u32 = 17;
-/// The first version whose releases know [`PeerRequest::Redis`] and [`PeerRequest::Endpoints`].
+/// The version that introduced [`PeerRequest::Redis`] and [`PeerRequest::Endpoints`].
 const REDIS_SINCE: u32 = 21;
-/// The first version whose releases know [`PeerRequest::Health`].
+/// The version that introduced [`PeerRequest::Health`].
 const HEALTH_SINCE: u32 = 21;
-/// The first version whose releases know [`PeerRequest::Ping`] and [`PeerRequest::PairRead`].
+/// The version that introduced [`PeerRequest::Ping`] and [`PeerRequest::PairRead`].
 pub(crate) const DISTANCE_SINCE: u32 = 21;
-/// The longest frame, bytes. Appends are cut so that they fit.
+/// The maximum frame size. Appends are split to fit.
 pub(crate) const FRAME_MAX_BYTES: usize = 12 * 1024 * 1024;
-/// The longest frame before the peer has proven itself, bytes.
+/// The maximum frame size before the peer is authenticated.
 pub(crate) const HELLO_MAX_BYTES: usize = 64 * 1024;
 
-/// A connection that carries frames.
 pub(crate) type Frames = Framed<TlsStream<TcpStream>, LengthDelimitedCodec>;
 
-/// Why a frame was not read or written.
+/// An error on a peer connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("the connection failed: {0}")]
@@ -67,16 +66,16 @@ pub(crate) enum WireError {
     Stalled(u64),
     #[error("{0}")]
     Refused(String),
-    /// The peer refuses this node, because the cluster has removed it.
+    /// The peer rejected this node because it was removed from the cluster.
     #[error("{0}")]
     Removed(String),
-    /// The next attempt to connect is not due. Contains why the last one failed.
+    /// The next connection attempt is not due yet. Contains the previous error.
     #[error("{0}")]
     BackingOff(String),
 }
 
 impl WireError {
-    /// Why one side refused the other; `None` for any other failure.
+    /// Returns the reason if either side rejected the other.
     pub(crate) fn refusal(&self) -> Option<&str> {
         match self {
             Self::Refused(why) | Self::Removed(why) => Some(why),
@@ -85,19 +84,17 @@ impl WireError {
     }
 }
 
-/// Splits a stream into frames, with the size limit for a peer that has not proven itself yet.
+/// Wraps a stream in the frame codec, with the size limit for unauthenticated peers.
 pub(crate) fn frames(stream: TlsStream<TcpStream>) -> Frames {
     LengthDelimitedCodec::builder()
         .max_frame_length(HELLO_MAX_BYTES)
         .new_framed(stream)
 }
 
-/// Sends one message.
 pub(crate) async fn send<T: Serialize>(frames: &mut Frames, message: &T) -> Result<(), WireError> {
     Ok(frames.send(Bytes::from(codec::encode(message))).await?)
 }
 
-/// Limits the time for one step of a protocol.
 pub(crate) async fn within<T>(
     ms: u64,
     work: impl Future<Output = Result<T, WireError>>,
@@ -126,7 +123,6 @@ pub(crate) async fn write_queued(
     Ok(())
 }
 
-/// Receives one message.
 pub(crate) async fn receive<T: DeserializeOwned>(frames: &mut Frames) -> Result<T, WireError> {
     let frame = frames.next().await.ok_or(WireError::Closed)??;
     Ok(codec::decode(&frame)?)
@@ -146,9 +142,8 @@ tagged! {
     }
 }
 
-/// How a node introduces itself, before either side has proven the cluster secret. All protocols
-/// since version 13 use this form, so that two releases can agree on a version. New fields go into
-/// [`Proof`].
+/// The first handshake message, sent before authentication. Its format has been fixed since version
+/// 13 so that any two releases can negotiate a version. Add new fields to [`Proof`] instead.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) protocol: u32,
@@ -158,58 +153,52 @@ pub(crate) struct Hello {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) node_id: NodeId,
     pub(crate) store_uuid: StoreUuid,
-    /// The hash of the key that it uses for TLS.
+    /// The hash of the sender's TLS key.
     pub(crate) key: NodeKeyHash,
     pub(crate) nonce: [u8; 32],
-    /// The ids of its cluster secrets. The first one wraps keys.
+    /// The IDs of the sender's cluster secrets. The first secret wraps keys.
     pub(crate) secret_ids: Vec<[u8; 8]>,
-    /// Whether it has neither a log nor a membership.
+    /// Whether the sender has neither a log nor a membership.
     pub(crate) empty: bool,
-    /// The peers in its settings, by id.
+    /// Sorted by node ID.
     pub(crate) configured: Vec<(NodeId, String)>,
-    /// The members of its effective membership.
+    /// The sender's effective membership.
     pub(crate) members: Vec<(NodeId, StoreUuid)>,
 }
 
-/// The cluster secrets that a node needs, as far as it knows the keyring.
+/// The cluster secrets required by a node's copy of the keyring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Needs {
-    /// The last log index that the node has applied. The node with the higher index knows the
-    /// current keyring.
+    /// The last applied index, which determines whose keyring is newer.
     pub(crate) applied: LogIndex,
-    /// The ids of the secrets that wrap the current and the next signing key.
+    /// The IDs of the secrets that wrap the current and next signing keys.
     pub(crate) secret_ids: Vec<[u8; 8]>,
 }
 
-/// The second part of the handshake: a proof of the common cluster secrets, over both hellos and
-/// everything that was sent since.
+/// The second handshake message. It authenticates the transcript with the shared cluster secrets.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Proof {
     pub(crate) needs: Needs,
     pub(crate) tag: [u8; 32],
 }
 
-/// What a node says about disks, after its [`Proof`]. Since protocol 14.
+/// The disk information that a node sends after its [`Proof`]. Added in protocol 14.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct DiskReport {
-    /// About its own disk.
     pub(crate) own: DiskFacts,
-    /// What it remembers about the receiver's disk.
+    /// The sender's last known state of the receiver's disk.
     pub(crate) yours: Option<KnownDisk>,
 }
 
 tagged! {
-    /// Whether a side accepts the other one.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum PeerVerdict {
-        /// Accepted.
         1 => Welcome(()),
-        /// Refused, and why.
         2 => Refused(String),
     }
 }
 
-/// Entries from the leader. Without entries, it is a heartbeat.
+/// Log entries from the leader, or a heartbeat if `entries` is empty.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Append {
     pub(crate) vote: Vote,
@@ -219,29 +208,27 @@ pub(crate) struct Append {
 }
 
 impl Append {
-    /// Its last entry, or else the one before it.
+    /// Returns the position of the last entry, or `prev` if there are no entries.
     pub(crate) fn last(&self) -> Option<LogPos> {
         self.entries.last().map(|entry| entry.at).or(self.prev)
     }
 }
 
 tagged! {
-    /// The response to an append.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum Appended {
-        /// The entries up to here are durable.
+        /// The entries up to this position are durable.
         1 => Upto(Option<LogPos>),
         /// The logs differ at this position.
         2 => Conflict(LogPos),
-        /// The receiver knows a higher vote.
+        /// The receiver has seen a higher vote.
         3 => HigherVote(Vote),
         /// Like `Conflict`, with positions in the receiver's log that shorten the leader's search.
-        /// Since protocol 24.
+        /// Added in protocol 24.
         4 => ConflictWithHint((LogPos, Vec<LogPos>)),
     }
 }
 
-/// A request for a vote.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct VoteCall {
     pub(crate) vote: Vote,
@@ -249,7 +236,6 @@ pub(crate) struct VoteCall {
     pub(crate) leadership_transfer: bool,
 }
 
-/// The response to a [`VoteCall`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct VoteAnswer {
     pub(crate) vote: Vote,
@@ -257,7 +243,7 @@ pub(crate) struct VoteAnswer {
     pub(crate) last: Option<LogPos>,
 }
 
-/// The leader's request that the receiver takes over the leadership.
+/// Asks node `to` to take over as leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Transfer {
     pub(crate) from: Vote,
@@ -268,70 +254,67 @@ pub(crate) struct Transfer {
 /// How many verifiers have an open stream on a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Followers {
-    /// Verifiers that accept only while they have a lease.
+    /// Verifiers that accept tokens only while they hold a lease.
     pub(crate) bounded: u64,
-    /// Verifiers that also accept while stale.
+    /// Verifiers that keep accepting tokens while stale.
     pub(crate) accepting: u64,
 }
 
-/// The request for a read index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct AskReadIndex {
-    /// The sender's wall clock, milliseconds.
+    /// The sender's wall clock.
     pub(crate) wall_ms: u64,
-    /// How many verifiers follow the sender.
+    /// The verifiers subscribed to the sender.
     pub(crate) followers: Followers,
 }
 
-/// The leader's response to [`AskReadIndex`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ReadIndex {
     pub(crate) index: LogIndex,
     /// Cluster time on the leader, as the bits of a [`Stamp`](curfew_model::domain::Stamp).
     pub(crate) stamp: u64,
-    /// The leader's wall clock, milliseconds.
+    /// The leader's wall clock.
     pub(crate) wall_ms: u64,
-    /// How far the members' wall clocks are ahead of the leader's, milliseconds. Contains only
-    /// offsets that are recent enough to be forwarded.
+    /// How far each member's wall clock is ahead of the leader's. Only recent offsets are included.
     pub(crate) offsets_ms: Vec<i64>,
-    /// How many verifiers follow each member that was heard recently.
+    /// The verifier count of each recently seen member.
     pub(crate) followers: Vec<(NodeId, Followers)>,
 }
 
-/// How well a node suits as the leader.
+/// A node's suitability for leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Place {
-    /// `raft.leader_priority`
+    /// The `raft.leader_priority` setting.
     pub(crate) priority: u64,
-    /// What the network would add to a write at an average voter if this node led, microseconds.
-    /// `None` until it has measured all voters.
+    /// The estimated network latency of a write if this node were the leader, or `None` until it
+    /// has measured its RTT to every voter.
     pub(crate) write_us: Option<u64>,
 }
 
 /// The response to [`PeerRequest::Ping`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Pong {
-    /// The vote after the request arrived; `None` if the disk may have forgotten a later one.
+    /// The node's vote after the ping arrived, or `None` if a disk rollback may have lost a later
+    /// one.
     pub(crate) vote: Option<Vote>,
-    /// `None` while the node stops, or must not lead.
+    /// `None` if the node is shutting down or ineligible to lead.
     pub(crate) place: Option<Place>,
     /// The last entry that the node has both applied and synced. Only protocols 21 to 23 use it.
     pub(crate) durable_index: LogIndex,
 }
 
-/// What a member's clocks show.
+/// A member's clock readings.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct MemberClock {
-    /// Its wall clock, milliseconds.
     pub(crate) wall_ms: u64,
-    /// Whether its kernel reports that the wall clock is synchronized.
+    /// Whether the kernel reports that the wall clock is synchronized.
     pub(crate) synchronised: bool,
     /// Cluster time, as the bits of a [`Stamp`](curfew_model::domain::Stamp); `None` if the member does
     /// not know it.
     pub(crate) stamp: Option<u64>,
 }
 
-/// What the leader knows about a member.
+/// The leader's view of a member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct MemberFacts {
     pub(crate) node_id: NodeId,
@@ -340,37 +323,36 @@ pub(crate) struct MemberFacts {
     pub(crate) lag_ms: Option<u64>,
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) release: Option<String>,
-    /// The ids of the cluster secrets that it last announced.
+    /// The IDs of the cluster secrets that the member last announced.
     pub(crate) secret_ids: Option<Vec<[u8; 8]>>,
 }
 
-/// What a node knows about itself.
+/// A node's self-reported status.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeFacts {
     pub(crate) fresh: bool,
-    /// `None`: the node was never fresh since it started.
+    /// `None` if the node has not been fresh since it started.
     pub(crate) staleness_ms: Option<u64>,
     pub(crate) backups: BackupStatus,
 }
 
-/// What a node knows about its readiness and its certificates.
+/// A node's self-reported readiness and certificate status.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MemberHealth {
-    /// The conditions of `/readyz` that do not hold, each with its reason.
+    /// The failing `/readyz` checks, each with its reason.
     pub failing: BTreeMap<String, String>,
     /// The current certificates, by listener name. `None` if the cluster's CA has not issued one
     /// yet.
     pub certificates: BTreeMap<String, Option<Validity>>,
-    /// The estimated seconds until its disk is full at the current rate, if the disk is filling up.
+    /// The estimated time until the disk is full, if usage is growing.
     #[serde(with = "codec::Since::<22>")]
     pub disk_full_in_seconds: Option<u64>,
-    /// What it has recently refused applications.
+    /// Client commands that the node recently rejected.
     #[serde(with = "codec::Since::<22>")]
     pub refused: Vec<RefusedCommands>,
-    /// The handshakes that have failed at its `api` listener.
+    /// Failed TLS handshakes on the `api` listener.
     #[serde(with = "codec::Since::<22>")]
     pub handshakes: Option<FailedHandshakes>,
-    /// What it has of the things that production needs.
     #[serde(with = "codec::Since::<22>")]
     pub provision: Option<ProductionReadiness>,
     /// When a plain JWT library or an introspection client last used this node's own address.
@@ -378,20 +360,20 @@ pub struct MemberHealth {
     pub used_directly_at: Option<Timestamp>,
 }
 
-/// What a node has of the things that production needs.
+/// The information needed to check whether a node is ready for production.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ProductionReadiness {
-    /// Whether a program starts the node again after a crash or a reboot.
+    /// Whether a supervisor restarts the node after a crash or reboot.
     pub is_supervised: bool,
-    /// Whether its data directory has the root API key.
+    /// Whether the data directory contains the root API key.
     pub has_root_key_file: bool,
-    /// How much memory it may use, if it knows that.
+    /// The node's memory limit, if known.
     pub memory_bytes: Option<u64>,
-    /// Whether its scheduled backups are on the file system of its data.
+    /// Whether scheduled backups are stored on the same file system as the data.
     pub backs_up_to_own_disk: bool,
-    /// The status of its archive, or `None` if archiving is off.
+    /// `None` if archiving is disabled.
     pub parts: Option<PartsStatus>,
-    /// The clusters that have files in its backup destination but are not ancestors of its own.
+    /// Clusters that have files in the backup destination but are not ancestors of this cluster.
     #[serde(with = "codec::Since::<23>")]
     pub foreign_backups: Vec<ClusterId>,
 }
@@ -399,7 +381,7 @@ pub struct ProductionReadiness {
 /// The status of a node's archive. Nodes below level 23 report their revocation log instead.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PartsStatus {
-    /// The time up to which the archive is complete, or the node's start time if it doesn't know.
+    /// The time up to which the archive is complete, or the node's start time if that is unknown.
     pub until: Timestamp,
     /// Whether files that a restore needs are missing.
     pub has_gap: bool,
@@ -410,77 +392,70 @@ pub struct PartsStatus {
 /// Where a node serves Redis clients.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RedisEndpoint {
-    /// The advertised address of its `redis` listener.
+    /// The advertised address of the `redis` listener.
     pub redis: String,
-    /// That of its Sentinel, if it has one.
+    /// The advertised Sentinel address, if enabled.
     pub sentinel: Option<String>,
     /// Whether clients should use the node now.
     pub is_serving: bool,
 }
 
-/// Where a node serves applications, by its settings.
+/// A node's configured client-facing listeners.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClientEndpoints {
-    /// Its `api` listener.
     pub api: Endpoint,
-    /// Its `redis` listener, if that is on.
     pub redis: Option<Endpoint>,
-    /// Its Sentinel, if that is on. It has the encryption of `redis`.
+    /// Uses the same encryption as `redis`.
     pub sentinel: Option<SentinelEndpoint>,
 }
 
-/// A listener as clients reach it.
+/// A listener's advertised address and encryption.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Endpoint {
-    /// Its advertised address.
     pub address: String,
-    /// What encrypts its traffic.
     pub encryption: Encryption,
 }
 
-/// A Sentinel as clients reach it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SentinelEndpoint {
-    /// Its advertised address.
+    /// The advertised address.
     pub address: String,
-    /// The first name under which it lists the cluster.
+    /// The first master name under which the Sentinel lists the cluster.
     pub name: String,
 }
 
 tagged! {
-    /// What encrypts the traffic of a listener.
+    /// How a listener's traffic is encrypted.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Encryption {
-        /// Nothing.
+        /// No encryption.
         1 => Plain(()),
-        /// The node, with a certificate from the cluster's CA.
+        /// TLS with a certificate from the cluster's CA.
         2 => ClusterCa(()),
-        /// The node, with a certificate from the operator.
+        /// TLS with a certificate provided by the operator.
         3 => CertificateFiles(()),
-        /// A proxy in front of the node.
+        /// TLS terminated by a proxy in front of the node.
         4 => Proxy(()),
     }
 }
 
-/// The backups of a node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct BackupStatus {
-    /// The time from one scheduled backup to the next, seconds; `None` if the node makes none by
-    /// itself.
+    /// The interval between scheduled backups, or `None` if they are disabled.
     pub every_seconds: Option<u64>,
-    /// When the last complete backup was made, as far as the node knows.
+    /// The time of the last known successful backup.
     pub last_at: Option<Timestamp>,
-    /// When a scheduled backup last failed since the start of the node.
+    /// The time of the last failed scheduled backup since the node started.
     pub failed_at: Option<Timestamp>,
-    /// Why it failed.
+    /// The error from the last failed backup.
     pub failure: Option<String>,
 }
 
-/// What the leader has applied, and what it knows about the disks of the members.
+/// The leader's state digest and its view of the members' disks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct LeaderState {
     pub(crate) applied: LogIndex,
-    /// The digest of the state after that entry.
+    /// The state digest at `applied`.
     pub(crate) digest: [u8; 32],
     pub(crate) disks: BTreeMap<NodeId, KnownDisk>,
 }
@@ -493,7 +468,7 @@ pub(crate) struct DigestRequest {
     pub(crate) membership_index: Option<LogIndex>,
 }
 
-/// A node that the leader is to add as a learner.
+/// A request to add a learner.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct NewLearner {
     pub(crate) node_id: NodeId,
@@ -502,55 +477,55 @@ pub(crate) struct NewLearner {
     pub(crate) store_uuid: Option<StoreUuid>,
 }
 
-/// A member, and the member that takes its place.
+/// A request to replace one member with another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) old: NodeId,
     pub(crate) new: NodeId,
 }
 
-/// A new node that has shown the secret of an invitation.
+/// A new node that has presented a valid invitation secret.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Newcomer {
     pub(crate) invitation: InvitationId,
     pub(crate) store_uuid: StoreUuid,
-    /// The hash of the key that it uses for TLS.
+    /// The hash of the node's TLS key.
     pub(crate) key: NodeKeyHash,
     pub(crate) peer: String,
     pub(crate) api: String,
 }
 
-/// The settings that a new node takes from the member that admits it.
+/// The settings that a new node inherits from the member that admits it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Inherited {
-    /// `node.tls`
+    /// The `node.tls` setting.
     pub tls: bool,
-    /// `node.redis`
+    /// The `node.redis` setting.
     pub redis: bool,
 }
 
-/// A subscriber's acknowledgement, forwarded to the node that serves the stream.
+/// A subscriber's acknowledgment, forwarded to the node that serves the stream.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Ack {
     pub(crate) subscriber: String,
     pub(crate) key_name: String,
     pub(crate) index: LogIndex,
-    /// How long ago the subscriber applied the index, by its own clock, milliseconds.
+    /// How long ago the subscriber applied the index, by its own clock.
     pub(crate) held_ms: u64,
 }
 
-/// Asks a node whether all verifiers that follow it have applied an index.
+/// Asks a node whether all of its verifiers have applied an index.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct AskConfirm {
     pub(crate) index: LogIndex,
-    /// How long the node may wait for them, milliseconds.
+    /// How long the node may wait for its verifiers.
     pub(crate) wait_ms: u64,
-    /// How long ago the confirmation began, milliseconds. The report still lists verifiers whose
-    /// lease has expired since then.
+    /// The time since the confirmation began. The report includes verifiers whose leases expired
+    /// during that time.
     pub(crate) asked_ms_ago: u64,
 }
 
-/// The form in which a [`Report`](crate::feed::Report) is sent.
+/// The wire format of a [`Report`](crate::feed::Report).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ConfirmReport {
     pub(crate) complete: bool,
@@ -564,7 +539,7 @@ pub(crate) struct ConfirmReport {
     pub(crate) rows: Vec<ConfirmRow>,
 }
 
-/// Verifiers of one API key that have not acknowledged for the same reason.
+/// Verifiers that have not acknowledged, grouped by API key and reason.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct ConfirmRow {
     pub(crate) key_name: String,
@@ -573,16 +548,16 @@ pub(crate) struct ConfirmRow {
     pub(crate) verifiers: u64,
 }
 
-/// The results of forwarded proposals, in the order of the request.
+/// The results of forwarded proposals, in request order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Proposed {
     pub(crate) endings: Vec<ProposalResult>,
-    /// The largest `max_staleness` under which a lease may still be valid, as far as the leader
-    /// knows, milliseconds. The node that forwarded the proposals may not have applied as much.
+    /// The largest `max_staleness` under which a lease may still be valid. The leader supplies it
+    /// because the forwarding node's state may lag.
     pub(crate) lease_bound_ms: u64,
 }
 
-/// The fields of a heartbeat, taken when the acknowledgement came.
+/// The feed heartbeat fields at the time an acknowledgment arrived.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct AckFreshness {
     pub(crate) index: LogIndex,
@@ -594,74 +569,65 @@ pub(crate) struct AckFreshness {
     pub(crate) now: Timestamp,
 }
 
-/// A member's own addresses, from its settings.
+/// A member's configured addresses.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Addresses {
     pub(crate) peer: String,
     pub(crate) api: String,
 }
 
-/// The response to [`PeerRequest::Announce`]: the receiver reaches the sender.
+/// The response to [`PeerRequest::Announce`] if the sender is reachable.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Reached {
-    /// Whether the membership has the addresses. Only the leader can record them.
+    /// Whether the membership contains the addresses. Only the leader can record them.
     pub(crate) recorded: bool,
-    /// Where the receiver finds the other members. A member that has moved may not know this yet.
+    /// The other members' current addresses, which a member that has moved may not know yet.
     pub(crate) members: Vec<(NodeId, String)>,
 }
 
 tagged! {
-    /// The requests between nodes.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum PeerRequest {
         1 => Vote(VoteCall),
         2 => PreVote(VoteCall),
         3 => Transfer(Transfer),
         4 => ReadIndex(AskReadIndex),
-        /// Encoded requests to propose. An empty list asks for the state of the disk, see the
-        /// module `leadership`.
+        /// Encoded requests to propose. An empty list queries the disk's health (see the
+        /// `leadership` module).
         5 => Propose(Vec<Bytes>),
-        /// Asks the leader what it knows about its members.
+        /// Requests the leader's view of the members.
         6 => Members(()),
         7 => AddLearner(NewLearner),
         8 => Promote(NodeId),
         9 => Remove(NodeId),
         10 => TransferTo(Option<NodeId>),
         11 => SetAddresses(Addresses),
-        /// An acknowledgement that arrived on a node that does not serve the stream.
+        /// An acknowledgment that arrived at a node that does not serve the stream.
         12 => Ack(Ack),
-        /// An operator says that the sender's wall clock, which shows this many milliseconds, is
-        /// right.
+        /// An operator has confirmed the sender's wall clock, given here in milliseconds.
         13 => AcceptClock(u64),
-        /// Asks whether all verifiers that follow the receiver have applied an index.
         14 => Confirm(AskConfirm),
-        /// Admits a new node that has shown the secret of an invitation.
         15 => Admit(Newcomer),
-        /// Takes the vote of a member.
+        /// Demotes a voter to a learner.
         16 => Demote(NodeId),
-        /// Replaces a member by another one.
         17 => Replace(Replacement),
-        /// Asks what the receiver knows about itself.
         18 => Facts(()),
-        /// Asks the leader for its state, to compare it. Since protocol 14.
         19 => LeaderState(()),
-        /// The sender's own addresses. Asks whether the receiver reaches the sender there. Since
-        /// protocol 14.
+        /// Announces the sender's addresses and asks the receiver to check that they are reachable.
         20 => Announce(Addresses),
-        /// The leader does not know the time after an outage, and asks for the clocks of the
-        /// receiver. Since protocol 14.
+        /// Requests the receiver's clock readings, so that the leader can confirm the time after an
+        /// outage.
         24 => Clock(()),
-        /// Asks how many verifiers of the receiver do not know changes. Since protocol 17.
+        /// Asks how many of the receiver's verifiers don't support change events.
         25 => OlderVerifiers(()),
-        /// Asks where the receiver serves Redis clients.
+        /// Requests the receiver's Redis endpoint.
         26 => Redis(()),
-        /// Asks where the receiver serves applications.
+        /// Requests the receiver's client endpoints.
         29 => Endpoints(()),
-        /// Asks for the readiness and the certificates of the receiver.
         30 => Health(()),
-        /// Measures the round trip, and asks for the vote and the place of the receiver.
+        /// Measures the round-trip time and requests the receiver's vote and leader rank.
         31 => Ping(()),
-        /// As `ReadIndex`, with the vote that the sender had after its read began.
+        /// Like `ReadIndex`, with the vote that the sender held after its read began.
         32 => PairRead((AskReadIndex, Vote)),
         33 => Digest(DigestRequest),
     }
@@ -671,7 +637,7 @@ tagged! {
 const SMALL_WRITES_MAX_BYTES: usize = 256 * 1024;
 
 impl PeerRequest {
-    /// Whether short requests must not wait behind this one.
+    /// Whether this request is large enough to delay others on the same connection.
     pub(crate) fn is_large(&self) -> bool {
         let Self::Propose(requests) = self else {
             return false;
@@ -679,7 +645,8 @@ impl PeerRequest {
         requests.iter().map(Bytes::len).sum::<usize>() > SMALL_WRITES_MAX_BYTES
     }
 
-    /// The first protocol whose releases can read this request, if the sender must look at that.
+    /// Returns the protocol version that introduced this request, or `None` if all peers support
+    /// it.
     pub(crate) fn needs_protocol(&self) -> Option<u32> {
         match self {
             Self::LeaderState(()) => Some(DISKS_SINCE),
@@ -696,7 +663,6 @@ impl PeerRequest {
 }
 
 tagged! {
-    /// The responses.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum Answered {
         1 => Vote(VoteAnswer),
@@ -704,32 +670,26 @@ tagged! {
         3 => ReadIndex(ReadIndex),
         4 => Propose(Proposed),
         5 => Members(Vec<MemberFacts>),
-        /// The membership change is committed.
+        /// The membership change was committed at this index.
         6 => Changed(LogIndex),
-        /// The request was refused.
         7 => Refused(CallRefusal),
-        /// The acknowledgement is recorded. Contains the freshness of the node that serves the
+        /// The acknowledgment was recorded. Contains the freshness of the node that serves the
         /// stream.
         8 => Acked(AckFreshness),
-        /// The leader accepts its own wall clock, which shows the same time.
+        /// The leader's wall clock agrees with the confirmed time and has been accepted.
         9 => ClockAccepted(()),
-        /// The report of the node; `None` when it has not applied the index.
+        /// `None` if the node has not applied the index.
         10 => Confirm(Option<ConfirmReport>),
-        /// What the node knows about itself.
         11 => Facts(NodeFacts),
-        /// What the leader has applied.
         19 => LeaderState(LeaderState),
-        /// The receiver reaches the sender at its addresses.
         20 => Reached(Reached),
-        /// The clocks of the node.
         24 => Clock(MemberClock),
-        /// The number of verifiers that do not know changes.
+        /// The number of verifiers that don't support change events.
         25 => OlderVerifiers(u64),
         /// `None` if the `redis` listener is off.
         26 => Redis(Option<RedisEndpoint>),
-        /// Where the node serves applications.
         29 => Endpoints(ClientEndpoints),
-        /// `None` while the node starts or stops.
+        /// `None` during startup and shutdown.
         30 => Health(Option<MemberHealth>),
         31 => Pong(Pong),
         /// `None` if the node abstains, for example because it has not applied the entry.
@@ -737,50 +697,47 @@ tagged! {
     }
 }
 
-/// Why a request was refused: a stable code and a sentence.
+/// A stable error code and a human-readable message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct CallRefusal {
     pub(crate) code: u8,
     pub(crate) detail: String,
 }
 
-/// Refused: this node is not the leader.
 pub(crate) const REFUSED_NOT_LEADER: u8 = 1;
-/// Refused: the sender is not a member.
+/// The sender is not a member.
 pub(crate) const REFUSED_NOT_MEMBER: u8 = 2;
-/// Refused: this node is not in the cluster yet, or openraft could not respond.
+/// The receiver is not in the cluster yet, or openraft could not respond.
 pub(crate) const REFUSED_UNAVAILABLE: u8 = 3;
-/// Refused: no such stream is open on this node.
+/// The stream is not open on the receiver.
 pub(crate) const REFUSED_NO_STREAM: u8 = 4;
-/// Refused: the acknowledged index was not published yet. The detail is the last index that was.
+/// The acknowledged index has not been published. The detail contains the last published index.
 pub(crate) const REFUSED_NOT_TOLD: u8 = 5;
-/// Refused: the receiver's wall clock shows another time, or the leader has not settled cluster
-/// time yet.
+/// The receiver's wall clock disagrees, or the leader has not established cluster time yet.
 pub(crate) const REFUSED_CLOCK: u8 = 6;
-/// The first of the codes for refused membership changes.
+/// The start of the code range for rejected membership changes.
 pub(crate) const REFUSED_MEMBERSHIP: u8 = 16;
 
-/// A message, with the number of its request on the connection.
+/// A message with the per-connection ID that matches a response to its request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Numbered<T> {
     pub(crate) number: u64,
     pub(crate) body: T,
 }
 
-/// Not done: the receiver is not the leader.
+/// The receiver is not the leader.
 pub(crate) const NOT_DONE_NO_LEADER: u8 = 1;
-/// Not done: too many writes wait.
+/// The write queue is full.
 pub(crate) const NOT_DONE_OVERLOADED: u8 = 2;
-/// Not done: the leader's disk is full.
+/// The leader's disk is full.
 pub(crate) const NOT_DONE_DISK_FULL: u8 = 3;
-/// The disk is slow. Used only in the response to a `Propose` request without commands.
+/// Used only in response to an empty `Propose` request.
 pub(crate) const NOT_DONE_DISK_SLOW: u8 = 4;
-/// Not done: the leader or another member runs a release that cannot read the command.
+/// A member runs a release that cannot decode the command.
 pub(crate) const NOT_DONE_UNREADABLE: u8 = 5;
-/// Not done: the node that forwards the write was removed from the cluster.
+/// The forwarding node was removed from the cluster.
 pub(crate) const NOT_DONE_REMOVED: u8 = 6;
-/// Not done: the leader does not know whether a member can read the command, because it has never
-/// heard that member.
+/// A member's protocol version is unknown, so it may be unable to decode the command.
 pub(crate) const NOT_DONE_UNHEARD: u8 = 7;
 
 tagged! {
@@ -788,9 +745,9 @@ tagged! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub(crate) enum ProposalResult {
         1 => Done((LogIndex, Outcome)),
-        /// Definitely not applied, with one of the `NOT_DONE_...` codes.
+        /// Definitely not applied. Contains one of the `NOT_APPLIED_*` codes.
         2 => NotDone(u8),
-        /// Perhaps done.
+        /// The proposal may or may not have been applied.
         3 => Unknown(()),
     }
 }
@@ -803,7 +760,6 @@ pub(crate) struct SnapshotOffer {
     pub(crate) bytes: u64,
 }
 
-/// A piece of the snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotChunk {
     pub(crate) offset: u64,
@@ -819,7 +775,6 @@ tagged! {
         1 => More(()),
         /// The snapshot is installed. Contains the receiver's vote.
         2 => Installed(Vote),
-        /// The snapshot was not installed, and why.
         3 => Failed(String),
     }
 }

@@ -1,5 +1,5 @@
-//! Attacks on the algorithm: wrong names, keys used for another algorithm, and forged signatures.
-//! Groups 1, 2 and 11, for each of the three algorithms.
+//! Tests each supported algorithm against invalid `alg` values, algorithm confusion, and forged
+//! signatures.
 
 use super::{ALG, Corpus, NOT_COMPACT, SIGNATURE, der, jws};
 use crate::tokens::fixtures::{
@@ -102,8 +102,8 @@ fn group_2_public_key_used_as_shared_secret() {
                 mac(object(&with(corpus.head(), "alg", r#""HS256""#))),
                 ALG,
             );
-            // The same MAC, but with the key's own algorithm in the header: the 32 bytes are not a
-            // valid signature.
+            // With the key's real algorithm in the header, the MAC is rejected as an invalid
+            // signature.
             corpus.token(
                 &format!("a MAC called {}, keyed by {name}", own.name()),
                 mac(object(&corpus.head())),
@@ -114,7 +114,6 @@ fn group_2_public_key_used_as_shared_secret() {
     }
 }
 
-/// The DER in a PEM.
 fn spki(pem: &str) -> Vec<u8> {
     let lines: String = pem
         .lines()
@@ -123,8 +122,8 @@ fn spki(pem: &str) -> Vec<u8> {
     STANDARD.decode(lines).unwrap()
 }
 
-/// One keyring has a key of each algorithm. Whatever the header says, a token signed by one key
-/// must not pass for another's.
+/// In a keyring with one key per algorithm, a token must verify only if both `alg` and `kid` match
+/// the key that signed it.
 #[test]
 fn token_passes_only_under_its_own_key() {
     let mut keyring = Keyring {
@@ -176,7 +175,7 @@ fn token_passes_only_under_its_own_key() {
     );
 }
 
-/// Replaces the signature of a valid token by each forged one. Every result must be refused.
+/// Replaces a valid token's signature with each forgery and asserts that the token is rejected.
 fn all_forged(mut corpus: Corpus, forge: impl Fn(&[u8]) -> Vec<(&'static str, Vec<u8>)>) {
     let good = corpus.good();
     let (message, signature) = good.rsplit_once('.').unwrap();
@@ -247,8 +246,8 @@ const ED25519_ORDER: [u8; 32] = [
 
 #[test]
 fn group_11_signatures_of_ed25519() {
-    // The neutral element has a small order. Some verifiers accept one signature with it for every
-    // message.
+    // The neutral element has small order, so some verifiers accept a signature built from it for
+    // any message.
     let neutral = [&[1][..], &[0; 31]].concat();
     all_forged(Corpus::for_alg(Alg::EdDsa(())), |good| {
         let (r, s) = good.split_at(32);
@@ -263,7 +262,6 @@ fn group_11_signatures_of_ed25519() {
     });
 }
 
-/// The sum of two little-endian numbers.
 fn plus(one: &[u8], other: &[u8]) -> Vec<u8> {
     let mut carry = 0;
     let digits = one.iter().zip(other).map(|(one, other)| {
@@ -313,8 +311,7 @@ fn modulus(keys: &SigningKeys) -> Vec<u8> {
         .unwrap()
 }
 
-/// A key of another size or exponent cannot belong to this cluster, even if its kid and its private
-/// key fit.
+/// Clusters use a fixed RSA key size and exponent, so any other key is invalid.
 #[test]
 fn rsa_key_of_another_size_does_not_open() {
     let mut keyring = keyring_of(Alg::Rs256(())).clone();

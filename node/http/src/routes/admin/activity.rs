@@ -16,7 +16,6 @@ use serde::Serialize;
 /// `GET /admin/v1/activity`
 pub(crate) struct ShowActivity;
 
-/// What the response needs from the state.
 pub(crate) struct FoundActivity {
     now: Timestamp,
     since: Timestamp,

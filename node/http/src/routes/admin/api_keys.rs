@@ -28,9 +28,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most scopes that a request may name.
+/// Maximum number of scopes in a request.
 const SCOPES_MAX: usize = 32;
-/// The longest `expires_in_seconds`: ten years. For a longer life the caller sends `expires_at`.
+/// Ten years. Callers can use `expires_at` for a longer lifetime.
 const EXPIRES_IN_MAX_SECONDS: u64 = 10 * 365 * 86_400;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -96,8 +96,8 @@ pub(crate) struct ApiKeyCreation {
 impl WriteRequest for ApiKeyCreation {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let request: NewKeyRequest = call.body().await?.read()?;
-        // Check with time 0, at which no `expires_at` has passed: a retry may arrive after the key
-        // has expired.
+        // Validate at time 0 to skip the expiry check, because a retry may arrive after the key has
+        // expired.
         may_grant(
             &call.caller,
             CheckedApiKey::check(request.clone(), Timestamp::default())?.scopes,
@@ -150,8 +150,8 @@ impl WriteRequest for ApiKeyCreation {
             .first()
             .map(|row| &**row)
             .filter(|row| row.index == written.index);
-        // If this node has not applied the entry yet, show the key as requested: without this
-        // response the secret would be lost.
+        // If this node hasn't applied the entry yet, use the key built from the request. Otherwise,
+        // the secret would be lost.
         let row = still_there("the API key", row.or(self.made.as_ref()))?;
         let mut answer = HttpResponse::Created();
         answer.insert_header((LOCATION, format!("/admin/v1/api-keys/{}", row.id)));
@@ -269,8 +269,8 @@ pub(super) fn may_grant(caller: &Caller, wanted: ApiScopes) -> Result<(), Proble
         .map_or(Ok(()), |lacking| Err(Problem::scope(lacking)))
 }
 
-/// The response that shows the secret. If the secret has been replaced since, a retry gets an error
-/// instead.
+/// Builds the response that contains the secret. A retry fails if the secret has since been
+/// replaced.
 fn handed_over(
     call: &Call,
     mut answer: HttpResponseBuilder,
@@ -351,7 +351,7 @@ impl ApiKeyShape {
     }
 }
 
-/// A checked [`NewKeyRequest`].
+/// A validated [`NewKeyRequest`].
 #[derive(Debug)]
 struct CheckedApiKey {
     name: String,
@@ -359,13 +359,13 @@ struct CheckedApiKey {
     scopes: ApiScopes,
     /// Whether the key may act only on sessions of its own application.
     own_sessions: bool,
-    /// Whether each login of the application gets a new key for its session.
+    /// Whether the application generates a new session key at each login.
     new_key_at_login: bool,
     expires_at: Option<Timestamp>,
 }
 
 impl CheckedApiKey {
-    /// The scopes and the restrictions, as the state stores them.
+    /// Returns the scopes and flags as the bit set that the state stores.
     fn bits(&self) -> u32 {
         let bit = |yes, bit| if yes { bit } else { 0 };
         self.scopes.bits()

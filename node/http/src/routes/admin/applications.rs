@@ -22,16 +22,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::slice;
 
-/// What the first API key of an application may do: all that its server and its verifiers need.
+/// The scopes of an application's first API key, which cover both its server and its verifiers.
 pub(crate) const SCOPES: [ApiScope; 4] = [
     ApiScope::SessionsRead,
     ApiScope::SessionsWrite,
     ApiScope::SessionsRevoke,
     ApiScope::RevocationsRead,
 ];
-/// Verifiers accept the first of these unless they are told another one.
+/// Verifiers accept the `curfew` audience by default, and the other one belongs to the console.
 const RESERVED_AUDIENCES: [&str; 2] = ["curfew", console::AUDIENCE];
-/// The maximum length of an audience, in bytes.
 const AUDIENCE_MAX_BYTES: usize = 255;
 
 /// An application.
@@ -103,8 +102,8 @@ impl ApplicationShape {
     }
 }
 
-/// Whether an API key can do anything with a session of the application. With `admin:write`, it can
-/// import sessions for it.
+/// Returns whether an API key has any access to the application's sessions. `admin:write` counts,
+/// because it allows importing sessions.
 fn reaches(caller: &Caller, application: &Application) -> bool {
     let (name, audience) = (&application.name, slice::from_ref(&application.audience));
     let by = |access, scopes: &[ApiScope]| {
@@ -147,7 +146,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
         ReadConsistency::parse(call.query.get("consistency"), ReadConsistency::PreferStrict)?;
     let now = level.ready(call.service()).await?;
     let all: Vec<_> = call.service().state().applications().cloned().collect();
-    // Each application visits all API keys. Writers get the lock in between.
+    // Building each view scans all API keys, so release the lock between applications.
     let shown = all
         .iter()
         .map(|it| ApplicationShape::new(&call.service().state(), it, now));
@@ -212,7 +211,8 @@ impl WriteRequest for ApplicationCreation {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let mut request: ApplicationRequest = call.body().await?.read()?;
         request.name = name("name", request.name)?;
-        // The root key starts sessions under its name, and no URL can have the other two.
+        // The root key creates sessions under its own name, and `.` and `..` can't be used in a URL
+        // path.
         if [ROOT_KEY_NAME, ".", ".."].contains(&request.name.as_str()) {
             return Err(Problem::field(format!(
                 "name must not be {}; choose a different name",
@@ -229,7 +229,7 @@ impl WriteRequest for ApplicationCreation {
             || audience.len() > AUDIENCE_MAX_BYTES
             || !audience.bytes().all(|byte| byte.is_ascii_graphic())
         {
-            // A proxy sends it in the header `Curfew-Audience`.
+            // The audience must be valid in the `Curfew-Audience` header.
             return Err(Problem::field(format!(
                 "audience, which defaults to the name, must be 1 to {AUDIENCE_MAX_BYTES} visible ASCII characters; set a different audience"
             )));
@@ -298,9 +298,9 @@ fn scopes() -> ApiScopes {
     SCOPES.into_iter().fold(ApiScopes::NONE, ApiScopes::with)
 }
 
-/// The name of the application, with a number if an API key from before has that name.
+/// Returns the application's name, with a numeric suffix if an API key already has that name.
 fn free_key_name(state: &State, application: &str) -> String {
-    // The name of an API key has at most 64 bytes.
+    // Leave space for the suffix, because key names are limited to 64 bytes.
     let stem = &application[..application.floor_char_boundary(56)];
     let numbered = (2..).map(|number| format!("{stem}-{number}"));
     let mut names = std::iter::once(application.to_owned()).chain(numbered);
@@ -323,7 +323,7 @@ impl WriteRequest for ApplicationRemoval {
             .application(&self.0)
             .ok_or_else(unknown)?;
         call.selects(Some(format!("application {}", self.0)), None);
-        // Its sessions would pass to the next application of that name.
+        // Otherwise, the next application with this name would inherit the active sessions.
         let active = call.service().count_of_application(&self.0).await?;
         if active > 0 {
             let detail = format!(

@@ -27,7 +27,7 @@ impl From<&Attempts> for AttemptsShape {
     }
 }
 
-/// The name is a part of a URL, and a label of metrics.
+/// Checks that `name` is safe to use in a URL path and as a metric label.
 pub(super) fn check_name(name: &str) -> Result<(), Problem> {
     let is_plain = name
         .bytes()

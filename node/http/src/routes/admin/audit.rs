@@ -1,5 +1,5 @@
 //! The audit log route, which shows who called what, from where, and with what result.
-//! `request/audit_note.rs` records the calls.
+//! `request/audit_guard.rs` records the calls.
 
 use crate::format::cursor::{self, List};
 use crate::format::page::page;
@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most entries that one request compares with `key_name`. The next page continues after them.
+/// Maximum number of entries that one request scans when filtering by `key_name`.
 const COMPARED_MAX: usize = 10_000;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -69,7 +69,7 @@ pub struct AuditShape {
     pub count: u64,
 }
 
-// The members that put an entry into the chain.
+// The fields that link an entry into the hash chain.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct AuditLink {
     /// The entry's sequence number in the audit log, starting at 1.

@@ -24,11 +24,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 const LOG_TARGET: &str = "curfew_api::admin::backup";
 
-/// The maximum length of a passphrase, in bytes.
 const PASSPHRASE_MAX_BYTES: usize = 1_024;
-/// How long the snapshot may take.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(600);
-/// How many parts of about 1 MiB wait for a slow client.
+/// Maximum number of chunks, about 1 MiB each, buffered for a slow client.
 const PARTS_WAITING_MAX: usize = 2;
 
 /// The backup is encrypted with `passphrase` or, if that is omitted, with the node's first cluster
@@ -41,13 +39,13 @@ pub struct BackupRequest {
     pub passphrase: Option<String>,
 }
 
-/// In a request: the caller will report when it has stored the backup. In the response: the node
-/// counts the backup only then.
+/// Asks the node to record the backup only after the caller reports storing it. The node echoes the
+/// header if it agrees.
 static COUNTS: HeaderName = HeaderName::from_static("curfew-backup-counts");
 const WHEN_STORED: &str = "when-stored";
 
-/// Answers with the backup. The backup contains every write that was acknowledged before the
-/// request. Without a majority, it contains what this node has applied.
+/// Streams a backup that includes every write acknowledged before the request. Without a quorum, it
+/// includes only the writes that this node has applied.
 pub(crate) async fn make(mut call: Call) -> HandlerResult {
     let BackupRequest { passphrase } = call.optional_body().await?.read()?;
     let counts_when_stored = match one_header(call.headers(), &COUNTS)? {
@@ -86,7 +84,7 @@ pub(crate) async fn make(mut call: Call) -> HandlerResult {
             .map_err(io::Error::other)?;
         backup::write(snapshot, &header, &key, PartSender(parts))
     });
-    // A backup that may lack writes never counts.
+    // A backup that may be missing writes is never recorded as successful.
     let waits = counts_when_stored && is_current;
     let done = move || {
         if waits {
@@ -126,7 +124,7 @@ pub(crate) struct BackupCounted {
     last_at: String,
 }
 
-/// `POST /admin/v1/backup/stored`: the caller has stored a backup, so the node counts it.
+/// `POST /admin/v1/backup/stored`
 pub(crate) async fn stored(mut call: Call) -> HandlerResult {
     let StoredRequest { position } = call.request().await?;
     let position: Position = position
@@ -142,20 +140,19 @@ pub(crate) async fn stored(mut call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(BackupCounted { last_at }))
 }
 
-/// Takes a snapshot of this node. Returns the bytes of the snapshot, the header for a backup, and
-/// whether the snapshot has every write that was acknowledged before. If not, the time in the
-/// header is that of the last write in it.
+/// Takes a snapshot for a backup. Returns a reader, the backup header, and whether the snapshot
+/// includes every acknowledged write. If it may not, the header has the time of its last write.
 ///
 /// # Errors
-/// A sentence for the operator.
+/// Returns an error message for the operator.
 pub async fn begin_backup(
     cluster: &Cluster,
     protection: Protection,
 ) -> Result<(impl Read + Send + use<>, BackupHeader, bool), String> {
-    // A cluster that has lost its majority needs a backup most of all.
+    // Continue without a quorum, because that is when a backup is needed most.
     let is_current = cluster.barrier().await.is_ok();
     let snapshot = cluster.new_snapshot(SNAPSHOT_MAX).await?;
-    // A dispute may have begun while the snapshot was being built.
+    // An inconsistency may have been detected while the snapshot was being built.
     cluster.data_problem().map_or(Ok(()), Err)?;
     let header = BackupHeader {
         after: None,
@@ -177,7 +174,7 @@ pub async fn begin_backup(
     Ok((snapshot.reader(), header, is_current))
 }
 
-/// Records a complete backup in the log, and in the metrics if it is current.
+/// Logs a completed backup, and records it as successful if it is up to date.
 pub fn note_backup(cluster: &Cluster, by: &str, position: Position, is_current: bool) {
     if is_current {
         note_stored(cluster, by, position);
@@ -202,7 +199,7 @@ fn note_stored(cluster: &Cluster, by: &str, position: Position) -> Timestamp {
     now
 }
 
-/// Passes on what the writer writes. Waits while the client is slow, and fails when it is gone.
+/// Forwards writes to the response body. Blocks if the client is slow, and fails if it disconnects.
 struct PartSender(Sender<Bytes>);
 
 impl Write for PartSender {
@@ -218,17 +215,16 @@ impl Write for PartSender {
     }
 }
 
-/// A response in progress.
 struct BackupBody<F> {
     sent: Receiver<Bytes>,
     writer: JoinHandle<io::Result<()>>,
-    /// Runs when the client has taken the whole backup.
+    /// Called after the last chunk has been sent.
     done: F,
 }
 
 impl<F: FnOnce()> BackupBody<F> {
-    /// The parts of the body. After a failure, the last one is an error, which closes the
-    /// connection. So the client notices that the backup is incomplete.
+    /// Yields the backup's chunks. On failure, the last item is an error, which closes the
+    /// connection so that the client can tell that the backup is incomplete.
     fn stream(self) -> impl Stream<Item = io::Result<Bytes>> {
         stream::unfold(Some(self), |body| async {
             let mut body = body?;

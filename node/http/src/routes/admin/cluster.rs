@@ -22,11 +22,10 @@ use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The maximum length of a member's address, in bytes.
 const ADDRESS_MAX_BYTES: usize = 255;
 
-/// `GET /admin/v1/cluster`: shows the cluster as this node sees it. Without `consistency=strict`
-/// the node answers even if there is no leader or no cluster.
+/// `GET /admin/v1/cluster` returns this node's view of the cluster. Unless `consistency=strict` is
+/// set, it works even without a leader or a cluster.
 pub(crate) async fn cluster(call: Call) -> HandlerResult {
     strict_if_asked(&call).await?;
     let mut shape = ClusterShape::current(&call).await;
@@ -190,8 +189,8 @@ impl WriteRequest for ReplaceMember {
     }
 }
 
-/// `POST /admin/v1/cluster/members/{id}/admit`: admits an empty node that has this id in its
-/// settings, and gives it a new id.
+/// `POST /admin/v1/cluster/members/{id}/admit` admits an empty node that is configured with `id`,
+/// and assigns it a new ID.
 pub(crate) struct AdmitNode {
     id: NodeId,
     new: Option<NodeId>,
@@ -242,7 +241,7 @@ impl WriteRequest for TransferLead {
     }
 }
 
-/// `POST /admin/v1/cluster/snapshots`: builds a snapshot on this node.
+/// `POST /admin/v1/cluster/snapshots`
 pub(crate) struct BuildSnapshot;
 
 impl WriteRequest for BuildSnapshot {
@@ -311,7 +310,7 @@ pub struct MembershipChanged {
     pub member: Option<MemberShape>,
 }
 
-/// The response to a membership change: its position in the log, and the member that it changed.
+/// Builds the response to a membership change, with its log position and the affected member.
 async fn respond_with_member(
     mut answer: HttpResponseBuilder,
     call: &Call,
@@ -655,8 +654,7 @@ impl NodeShape {
             applied_index: node.applied_index,
             snapshot_index: node.snapshot_index,
             fresh: node.freshness.fresh,
-            // `u64::MAX`: the node has not been fresh since it started, so its staleness is
-            // unknown.
+            // `u64::MAX` means that the node has not been fresh since it started.
             staleness_ms: Some(node.freshness.staleness_ms).filter(|ms| *ms != u64::MAX),
             digest: DigestShape {
                 index: node.digest_index,

@@ -8,9 +8,9 @@ use curfew_findings::logouts::only_node_at;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Stands for the API key in a response that cannot show it.
+/// Replaces the API key in responses that can't include it.
 pub const KEY_PLACEHOLDER: &str = "YOUR_API_KEY";
-/// The name under which the operator saves the CAs.
+/// The file name under which the operator saves the CA certificate.
 pub const CA_FILE: &str = "curfew-ca.pem";
 /// How many nodes a cluster needs to survive the loss of one.
 const NODES_FOR_FAILOVER: usize = 3;
@@ -33,7 +33,7 @@ pub struct VariableShape {
     pub value: String,
 }
 
-/// What the connections of all applications have in common.
+/// The connection details that are common to all applications.
 pub(super) struct ClusterAccess {
     members: Vec<MemberEndpoints>,
     ca_pem: Option<String>,
@@ -41,11 +41,12 @@ pub(super) struct ClusterAccess {
 }
 
 impl ClusterAccess {
-    /// Asks the members. Waits up to a second for a member that is down.
+    /// Queries the members' endpoints, waiting up to a second for any member that is down.
     pub(super) async fn gather(node: &ApiContext) -> Self {
         let members = node.cluster.client_endpoints().await;
         let issuer = node.cluster.view().read().issuer().map(str::to_owned);
-        // A CA file can replace the CAs of the system, so only an application that needs it gets it.
+        // Include the CA only if it is needed, because a CA file can override the system's trust
+        // store.
         let uses_ca = |it: &Endpoint| it.encryption == Encryption::ClusterCa(());
         let is_needed = members.iter().any(|member| has_listener(member, uses_ca));
         let ca_pem = trusted_pem(node).filter(|_| is_needed);
@@ -56,7 +57,7 @@ impl ClusterAccess {
         }
     }
 
-    /// The URL at which others reach the cluster: its issuer, unless that is a loopback address.
+    /// Returns the cluster's external URL. This is the issuer, unless the issuer is a loopback URL.
     pub(super) async fn public_url(node: &ApiContext) -> String {
         let issuer = node.cluster.view().read().issuer().map(str::to_owned);
         let issuer = issuer.unwrap_or_default();
@@ -70,7 +71,7 @@ impl ClusterAccess {
         access.api_urls().into_iter().next().unwrap_or(issuer)
     }
 
-    /// Why the logouts that a provider sends to this URL may not arrive.
+    /// Returns reasons why a provider's logout requests to `url` might not arrive.
     pub(super) fn provider_warnings(&self, url: &str) -> Vec<String> {
         let addresses = self
             .members
@@ -130,7 +131,8 @@ impl ClusterAccess {
         }
     }
 
-    /// A silent member is listed at its recorded address, with the encryption of the others.
+    /// Returns each member's API URL. An unresponsive member gets its recorded address and the
+    /// other members' scheme.
     fn api_urls(&self) -> Vec<String> {
         let mut reported = self.members.iter().filter_map(|it| it.reported.as_ref());
         let any_has_tls = reported.any(|it| has_tls(&it.api));
@@ -154,7 +156,7 @@ impl ClusterAccess {
         members.filter_map(|it| it.reported.as_ref()?.redis.as_ref())
     }
 
-    /// The address of each Sentinel, and the first name of its master.
+    /// Returns each Sentinel's address and first master name.
     fn sentinels(&self) -> impl Iterator<Item = (&str, &str)> {
         self.members.iter().filter_map(|member| {
             let sentinel = member.reported.as_ref()?.sentinel.as_ref()?;
@@ -215,19 +217,18 @@ impl ClusterAccess {
         warnings
     }
 
-    /// Whether the issuer is a loopback URL, although a node serves other machines.
+    /// Returns whether the issuer is a loopback URL even though a node serves other machines.
     fn has_outgrown_its_issuer(&self) -> bool {
         let mut reported = self.members.iter().filter_map(|it| it.reported.as_ref());
         self.issuer.split('/').nth(2).is_some_and(is_loopback)
             && reported.any(|it| !is_loopback(&it.api.address))
     }
 
-    /// Names the members that have such a listener.
     fn nodes_with(&self, is_meant: impl Fn(&Endpoint) -> bool) -> Option<String> {
         self.nodes(|member| has_listener(member, &is_meant))
     }
 
-    /// Names these members; `None` if there are none.
+    /// Formats the IDs of the matching members, or returns `None` if none match.
     fn nodes(&self, is_meant: impl Fn(&MemberEndpoints) -> bool) -> Option<String> {
         let members = self.members.iter().filter(|member| is_meant(member));
         let ids: Vec<_> = members.map(|it| it.node_id.to_string()).collect();

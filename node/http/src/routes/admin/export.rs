@@ -23,13 +23,13 @@ use curfew_state::{Frozen, State};
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
 
-/// The most revocations in one response.
+/// Maximum number of revocations per response.
 const ENTRIES_MAX: usize = 100_000;
-/// The most changed sessions in one response. Together they have about 45 MB.
+/// Maximum number of changed sessions per response (about 45 MB).
 const CHANGED_MAX: usize = 500_000;
 
-/// Answers with what ended after `after`. `until` is the time of that position; without it, the
-/// node visits all sessions.
+/// Returns everything that ended after the `after` position. The `until` parameter is that
+/// position's timestamp. Without it, the node must scan all sessions.
 pub(crate) async fn export(call: Call) -> HandlerResult {
     if call.caller.added_application().is_some() {
         let detail = "an export shows the users of all applications; use an API key that belongs to no application";
@@ -42,8 +42,8 @@ pub(crate) async fn export(call: Call) -> HandlerResult {
         .map(str::parse::<Timestamp>)
         .transpose()
         .map_err(|error| Problem::field(format!("until: {error}")))?;
-    // The node then has everything that was acknowledged before this moment. What is acknowledged
-    // while it catches up may be missing.
+    // Read the time before catching up, so that the export includes everything acknowledged before
+    // it. Later writes may be missing.
     let until = call.shared.cluster.now();
     ReadConsistency::Strict.ready(call.service()).await?;
     let cluster = call
@@ -100,7 +100,7 @@ async fn export_part(read: EndedSince, until: Timestamp) -> Result<ExportPart, P
     })
 }
 
-/// What one read of the state shows.
+/// The data for an export, captured in a single read of the state.
 struct EndedSince {
     after: Position,
     position: Position,
@@ -116,8 +116,8 @@ struct EndedSince {
 
 enum ChangedSessions {
     Known(Vec<ChangedSession>),
-    /// The state does not remember which sessions have changed since then. So the export lists
-    /// every session that has ever changed.
+    /// The state doesn't track changes that far back, so the export lists every session that has
+    /// ever changed.
     Unknown(Box<Frozen>),
 }
 
@@ -195,9 +195,9 @@ impl EndedSince {
     }
 }
 
-/// The lowest limit for the lifetime of an extended session under these policies. The last policy
-/// is the current one. A session does not end before its longest JWT. The longest JWT under an
-/// earlier policy is not known, but it lived at least as long as that policy's new JWTs.
+/// Returns the lowest cap on an extended session's TTL across `policies`, the last of which is
+/// current. A session lasts at least as long as its longest JWT. That lifetime is unknown for
+/// earlier policies, so their JWT TTL is used as a lower bound.
 fn lowest_ttl_max_ms(policies: &[Arc<Policy>], longest_jwt_seconds: u64) -> u64 {
     let longest = |nth: usize, policy: &Policy| {
         if nth + 1 == policies.len() {

@@ -21,16 +21,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The most paths in one list.
+/// Maximum number of paths per list.
 const PATHS_MAX: usize = 16;
-/// The most patterns in one list, and the longest one in bytes. Each command compares its key with them.
+/// Patterns are limited in number and size, because every command matches its key against them.
 const PATTERNS_MAX: usize = 32;
 const PATTERN_MAX_BYTES: usize = 128;
-/// The highest quota of plain values. Every node keeps them in memory.
+/// Maximum quota for non-session keys, which every node holds in memory.
 const QUOTA_MAX_BYTES: u64 = 16 << 30;
-/// The longest quarantine, which must be much shorter than the lifetime of a tombstone.
+/// Must be much shorter than the lifetime of a tombstone.
 const QUARANTINE_MAX_MS: u64 = 600_000;
-/// How long the response to a change waits for the leader to read the sessions again.
+/// How long an update waits for the leader to reindex before responding.
 const REINDEX_WAIT_MAX: Duration = Duration::from_secs(2);
 const REINDEX_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -262,7 +262,7 @@ impl WriteRequest for ChangeFields {
                 .need_level(QUARANTINE_LEVEL, "quarantine_ms")
                 .await?;
         }
-        // An earlier release would find no user at these paths.
+        // Earlier releases don't support conditions and would fail to find the user.
         if self.set.user.as_deref().is_some_and(has_condition) {
             service
                 .need_level(QUARANTINE_LEVEL, "a path with a condition")
@@ -353,13 +353,13 @@ pub(super) fn check_paths(member: &str, paths: &[String]) -> Result<(), Problem>
     paths.iter().try_for_each(check)
 }
 
-/// The application in the address.
+/// Returns the application named in the path, which must exist.
 fn known_application(call: &Call) -> Result<String, Problem> {
     let name = call.part("application")?;
     must_know_application(call, &name).map(|()| name)
 }
 
-/// It need not be an added one: older API keys name theirs too.
+/// Checks that the application is registered, has stored keys, or is named by an API key.
 pub(super) fn must_know_application(call: &Call, name: &str) -> Result<(), Problem> {
     let state = call.service().state();
     let has_key = || {

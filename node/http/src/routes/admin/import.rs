@@ -15,10 +15,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The most sessions in a request.
+/// Maximum number of sessions per request.
 const SESSIONS_MAX: usize = 1_000;
 
-/// How many applications an error names.
+/// Maximum number of applications listed in an error message.
 const SHOWN_MAX: usize = 10;
 
 /// Sessions to import from another store.
@@ -99,12 +99,12 @@ pub enum ImportResult {
     ChangedHere,
     Revoked,
     Retry,
-    // A later release may know more results.
+    // Also covers results that a later release may add.
     #[serde(other)]
     Refused,
 }
 
-/// The route.
+/// `POST /admin/v1/sessions/import`
 pub(crate) struct ImportSessions {
     run: ImportRun,
     sessions: Vec<ImportedValue>,
@@ -156,7 +156,8 @@ impl WriteRequest for ImportSessions {
             .service()
             .import(&self.run, &self.sessions, &self.removed);
         let (imported, ended) = import.await.map_err(|problem| match problem.kind() {
-            // The API key has its scope; the request names a session of another application.
+            // The API key has the right scope, but the request refers to another application's
+            // session.
             Kind::InsufficientScope => Problem::field(problem.detail()),
             _ => problem,
         })?;
@@ -231,8 +232,8 @@ impl From<Result<Imported, Problem>> for ImportResult {
     }
 }
 
-/// The application that the sessions will belong to. Its API key must exist, so that a wrong name
-/// does not hide a million sessions.
+/// Returns the application that will own the sessions. It must have an API key, so that a typo
+/// can't leave the imported sessions inaccessible.
 fn application(call: &Call, named: Option<String>) -> Result<String, Problem> {
     let state = call.shared.cluster.view().read();
     let keys = state.api_keys_after(None, usize::MAX);

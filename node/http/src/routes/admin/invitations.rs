@@ -23,7 +23,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The default lifetime of an invitation, in seconds.
 const EXPIRES_IN_SECONDS: u64 = 1_800;
 
 /// How many nodes the invitation is for, and how long it is valid.
@@ -109,7 +108,7 @@ impl WriteRequest for NewInvitation {
             .invitations()
             .find(|row| row.index == written.index)
             .map(|row| Invitation::clone(row));
-        // If this node has not applied the entry yet, show the invitation as requested.
+        // If this node has not applied the entry yet, fall back to the proposed invitation.
         let row = still_there("the invitation", row.or_else(|| self.made.clone()))?;
         call.selects(Some(format!("invitation_id {}", row.id)), None);
         let code = code(call, row.id, secret)?;
@@ -252,7 +251,7 @@ pub struct InvitationShape {
 
 impl InvitationShape {
     fn new(row: &Invitation, now: Timestamp) -> Self {
-        // Check for a node that has not used the invitation yet: no node has the store UUID zero.
+        // No node has the zero store UUID, so it stands in for a node that has not joined yet.
         let status = match row.refusal(StoreUuid::default(), now) {
             None => "open",
             Some(InvitationRefusal::Expired) => "expired",

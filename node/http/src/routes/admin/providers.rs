@@ -21,7 +21,7 @@ use curfew_state::{AddedProvider, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The maximum length of a client ID or audience, in bytes.
+/// Maximum length of a client ID or audience.
 const AUDIENCE_MAX_BYTES: usize = 1_024;
 
 /// A client registered with an identity provider.
@@ -279,7 +279,8 @@ fn check_audience(member: &str, text: Option<&String>) -> Result<(), Problem> {
     }
 }
 
-/// The URLs that the request names. The nodes do not call that of the cluster.
+/// Validates the URLs in the request. `cluster_url` is exempt from the outbound network check
+/// because nodes never connect to it.
 async fn urls(call: &Call, request: &ProviderRequest) -> Result<ProviderUrls, Problem> {
     let called = async |member: &str, url: &Option<String>| {
         let Some(url) = url else { return Ok(None) };
@@ -300,7 +301,8 @@ async fn urls(call: &Call, request: &ProviderRequest) -> Result<ProviderUrls, Pr
     })
 }
 
-/// Takes the URL of the metadata as the issuer too: the consoles of providers show that one.
+/// Fetches the issuer's metadata. The discovery URL is also accepted as the issuer, because
+/// provider dashboards often display that URL.
 async fn fetch(call: &Call, mut source: KeySource) -> Result<Published, Problem> {
     let member = match source.kind {
         TokenKind::Logout => "issuer",

@@ -1,4 +1,4 @@
-//! Shows the receipt of a confirmed revocation. `sessions/keep_receipt.rs` writes it.
+//! The route that returns the stored receipt of a confirmed revocation.
 
 use crate::format::display::display;
 use crate::request::call::{Call, HandlerResult};
@@ -16,10 +16,9 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use std::time::Duration;
 
-/// A receipt is written after the response that names it. So a request waits this long for the
-/// receipt of a recent revocation.
+/// How long to wait for the receipt of a recent revocation. Receipts are stored after the
+/// revocation's response is sent, so a client can request one before it exists.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// How often it looks during that wait.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// A revocation is considered recent for `max_staleness` plus this many milliseconds.
 const RECENT_MS: u64 = 10_000;

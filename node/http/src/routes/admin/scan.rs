@@ -1,8 +1,8 @@
-//! Scans all sessions, for searches that have no index. An index on user IDs or addresses would
-//! cost memory for every session and time for every login.
+//! Full session scans for unindexed searches. An index on user IDs or addresses would add memory to
+//! every session and latency to every login.
 //!
-//! A scan runs on a dedicated thread and holds the state lock for one slice at a time. It stops
-//! when its request is dropped.
+//! A scan runs on a blocking thread and holds the state lock for one batch at a time. It stops when
+//! its request is dropped.
 
 use crate::request::call::Call;
 use crate::routes::sessions::device::Attributes;
@@ -16,12 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How many sessions are visited while the lock is held once.
+/// Number of sessions to visit before releasing the state lock.
 const SLICE: usize = 512;
-/// How long a search waits until other scans have ended.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// What a running scan may use.
 pub(super) struct SessionScan<'a> {
     pub(super) view: &'a View,
     is_abandoned: &'a dyn Fn() -> bool,
@@ -30,7 +28,7 @@ pub(super) struct SessionScan<'a> {
 /// Runs `work` on a blocking thread.
 ///
 /// # Errors
-/// [`Kind::Overloaded`] when other scans leave no room for this one.
+/// Returns [`Kind::Overloaded`] if too many scans are already running.
 pub(super) async fn run<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SessionScan) -> T + Send + 'static,
@@ -76,7 +74,7 @@ impl SessionScan<'_> {
         }
     }
 
-    /// Visits the sessions with an address, newest first. Sessions of the console are left out.
+    /// Visits the sessions from an IP address, newest first, skipping console sessions.
     pub(super) fn at_address(
         &self,
         wanted: IpAddr,
@@ -93,7 +91,7 @@ impl SessionScan<'_> {
     }
 }
 
-/// Reads an IP address in any spelling: also in brackets, with a port, or IPv4 mapped to IPv6.
+/// Parses an IP address, which may be bracketed, include a port, or be IPv4-mapped.
 pub(super) fn address(text: &str) -> Option<IpAddr> {
     let bare = text
         .strip_prefix('[')
@@ -103,8 +101,8 @@ pub(super) fn address(text: &str) -> Option<IpAddr> {
     address.map(|address| address.to_canonical())
 }
 
-/// Whether the canonical JSON of a session's attributes contains this address. The JSON is parsed
-/// only if a quick string search finds a match.
+/// Returns whether a session's attributes (canonical JSON) contain the IP address. The JSON is
+/// parsed only if a quick string search finds a match.
 fn has_address(attributes: &str, wanted: IpAddr) -> bool {
     let is_wanted = |text: &str| address(text) == Some(wanted);
     let mut values = attributes.split("\"ip").skip(1).filter_map(|rest| {

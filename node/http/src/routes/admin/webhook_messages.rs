@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const HEADERS_MAX: usize = 16;
-/// Usual servers refuse a request with more.
+/// Most HTTP servers reject requests with larger headers.
 const HEADERS_MAX_BYTES: usize = 8 * 1024;
-/// Curfew or HTTP sets these, and those that begin with `webhook-` or `content-`.
+/// Headers that users cannot override. `webhook-*` and `content-*` are also reserved.
 const OWN_HEADERS: [&str; 5] = [
     "host",
     "connection",
@@ -66,7 +66,8 @@ impl WriteRequest for HeadersChange {
     }
 }
 
-/// Returns the names in lower case. An error repeats no text: a secret may stand in the wrong place.
+/// Validates the headers and lowercases their names. Errors don't echo the input, because it may
+/// contain a secret.
 fn checked(headers: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, Problem> {
     let refuse = |why: &str| Problem::field(format!("headers: {why}"));
     let bytes: usize = headers.iter().map(|(name, it)| name.len() + it.len()).sum();

@@ -1,5 +1,4 @@
-//! Routes to add, list, test, rotate, resume, and remove webhooks. `webhook_messages.rs` handles
-//! custom headers and skipping messages.
+//! Routes to add, list, test, rotate, resume, and remove webhooks.
 
 use super::attempts::{AttemptsShape, check_name};
 use crate::request::call::{Call, HandlerResult};
@@ -192,7 +191,7 @@ impl WriteRequest for WebhookRotation {
     }
 }
 
-/// `DELETE /admin/v1/webhooks/{webhook}`, or with `RESUMES` `POST /admin/v1/webhooks/{webhook}/resume`
+/// `POST /admin/v1/webhooks/{webhook}/resume` or `DELETE /admin/v1/webhooks/{webhook}`
 pub(crate) struct WebhookSwitch<const RESUMES: bool>(String);
 
 pub(crate) type WebhookRemoval = WebhookSwitch<false>;

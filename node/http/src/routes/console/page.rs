@@ -13,8 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_service::error::{Kind, Problem};
 
-/// The page may load and ask only its own origin, runs no script of its HTML, turns no text into
-/// HTML, and may stand in no frame.
+/// Blocks cross-origin requests, inline scripts, HTML injection from strings, and framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -23,7 +22,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 macro_rules! files {
     ($($folder:literal $type:expr => $($name:literal)+;)+) => {
         const FOLDERS: &[&str] = &[$($folder),+];
-        /// The name, the content type and the text of each file.
+        /// The name, content type, and contents of each file.
         static FILES: &[(&str, &str, &str)] = &[$($(($name, $type, include_str!(concat!("../../../console/", $folder, $name)))),+),+];
     };
 }
@@ -51,11 +50,11 @@ pub(crate) async fn file(call: Call) -> HandlerResult {
     show(&call, &call.part("file")?)
 }
 
-/// The content type and the text of a file of the console.
+/// Returns the content type and contents of an embedded file.
 #[must_use]
 pub fn console_file(name: &str) -> Option<(&'static str, String)> {
     let &(_, media_type, text) = FILES.iter().find(|(file, ..)| *file == name)?;
-    // The URLs have no folders.
+    // All files are served from one directory, so flatten the import paths.
     let flatten = |text: String, folder| text.replace(&format!("from '../{folder}"), "from './");
     Some((media_type, FOLDERS.iter().fold(text.to_owned(), flatten)))
 }
@@ -75,7 +74,7 @@ fn show(call: &Call, name: &str) -> HandlerResult {
     };
     response
         .insert_header((ETAG, etag))
-        // The browser asks each time, so after an upgrade it never mixes two releases for long.
+        // Always revalidate, so that browsers don't keep stale files after an upgrade.
         .insert_header((CACHE_CONTROL, "no-cache"))
         .insert_header((CONTENT_SECURITY_POLICY, POLICY))
         .insert_header((X_FRAME_OPTIONS, "DENY"))

@@ -1,4 +1,4 @@
-//! Console sign-in and sign-out. `page.rs` serves the page itself.
+//! Console sign-in and sign-out.
 //!
 //! Signing in exchanges an API key for a Curfew session. The session token is stored in a cookie
 //! and represents the API key in each of the page's requests. The page therefore has the key's
@@ -50,7 +50,7 @@ pub(crate) struct SignIn;
 impl WriteRequest for SignIn {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         console_cookie::must_be_from_console(call.headers(), call.shared.settings.admin_has_tls)?;
-        // The cookie of a console must not open another one, or consoles would never end.
+        // Require the API key itself. Otherwise, a console session could renew itself forever.
         if call.console().is_some() {
             return Err(Problem::new(
                 Kind::ApiKeyMissing,
@@ -72,7 +72,7 @@ impl WriteRequest for SignIn {
     }
 }
 
-/// `DELETE /console/session`: ends the session of the console.
+/// `DELETE /console/session`: revokes the console session.
 pub(crate) struct SignOut;
 
 impl WriteRequest for SignOut {

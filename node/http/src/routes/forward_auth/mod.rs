@@ -25,11 +25,11 @@ static COOKIE_NAME: HeaderName = HeaderName::from_static("curfew-cookie");
 /// The prefix of the key under which the application stores a session. The cookie contains the rest
 /// of the key.
 static KEY_PREFIX: HeaderName = HeaderName::from_static("curfew-key-prefix");
-/// The audience that the session must have. Without this header, any audience will do.
+/// The audience that the session must have. Without this header, any audience is accepted.
 static AUDIENCE: HeaderName = HeaderName::from_static("curfew-audience");
 
-/// Answers a proxy's question. Takes any method, because some proxies keep the method of the user's
-/// request.
+/// Handles a proxy's auth request. Any method is accepted, because some proxies preserve the
+/// original request's method.
 pub(crate) async fn ask(call: Call) -> HandlerResult {
     let tokens = tokens_of(call.headers())?;
     let missing = || {
@@ -49,7 +49,7 @@ pub(crate) async fn ask(call: Call) -> HandlerResult {
     Ok(response)
 }
 
-/// The tokens of a user's request, those that Curfew has made first.
+/// Extracts the candidate tokens from a request, with Curfew-issued tokens first.
 fn tokens_of(headers: &HeaderMap) -> Result<Vec<String>, Problem> {
     let (carrier, own) = match one_header(headers, &COOKIE_NAME)? {
         Some(name) => {
@@ -62,20 +62,20 @@ fn tokens_of(headers: &HeaderMap) -> Result<Vec<String>, Problem> {
     };
     let made = match carrier.find_all(values(headers, &AUTHORIZATION), values(headers, &COOKIE)) {
         Ok(made) => made,
-        // If the request has the application's own cookie, the header may be meant for the
-        // application too.
+        // If the application's session cookie is present, the `Authorization` header may be meant
+        // for the application too.
         Err(Malformed::Header) if !own.is_empty() => Vec::new(),
         Err(malformed) => return Err(Problem::new(Kind::InvalidRequest, malformed.to_string())),
     };
     Ok(made.into_iter().map(str::to_owned).chain(own).collect())
 }
 
-/// Finds the active session of a request by its tokens. Returns `None` if it has none.
+/// Validates the tokens and returns their active session, or `None` if there are no tokens.
 async fn evaluate(call: &Call, tokens: Vec<String>) -> Result<Option<Arc<Session>>, Problem> {
     let audience = one_header(call.headers(), &AUDIENCE)?;
     let mut verdicts = Vec::with_capacity(tokens.len());
-    // A node checks with a quorum before it rejects the token of an unknown or expired session.
-    // Avoid doing that on every request when a browser sends an old cookie along with a valid one.
+    // Try tokens that look active first. Rejecting an unknown or expired token requires a quorum
+    // read, which would otherwise slow down every request that also carries an old cookie.
     let (active, others) = if tokens.len() > 1 {
         tokens
             .into_iter()
@@ -105,7 +105,7 @@ async fn evaluate(call: &Call, tokens: Vec<String>) -> Result<Option<Arc<Session
     )
 }
 
-/// Finds the active session of a token, if the proxy may let it pass.
+/// Returns the token's session if it is active and has the required audience.
 async fn find(call: &Call, token: &str, audience: Option<&str>) -> Result<Arc<Session>, Problem> {
     let login = call
         .service()
@@ -130,8 +130,7 @@ fn values<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item =
     headers.get_all(name).map(HeaderValue::as_bytes)
 }
 
-/// The response that lets a request pass and names its user and session. The status is 200, because
-/// Envoy accepts no other.
+/// Builds the response that allows a request. Envoy requires the status to be exactly 200.
 pub fn passed(user_id: &str, session_id: &str) -> HttpResponse {
     let (user, session) = (percent_encoded(user_id), percent_encoded(session_id));
     HttpResponse::Ok()
@@ -140,8 +139,8 @@ pub fn passed(user_id: &str, session_id: &str) -> HttpResponse {
         .finish()
 }
 
-/// Encodes all but the unreserved characters of RFC 3986, section 2.3, so that any user id fits
-/// into a header.
+/// Encodes all but the unreserved characters (RFC 3986, section 2.3), so that any user ID is a
+/// valid header value.
 fn percent_encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -154,7 +153,8 @@ fn percent_encoded(text: &str) -> String {
     encoded
 }
 
-/// Whether a credential names a session that is active by this node's state. This proves nothing.
+/// Returns whether the credential's session is active in the local state. This is only a hint,
+/// because the credential is not verified.
 fn seems_active(shared: &ApiContext, text: &str) -> bool {
     let (state, now) = (shared.cluster.view().read(), shared.cluster.now());
     let session = match SessionCredential::read(text) {

@@ -1,4 +1,4 @@
-//! Extracts an application's own session tokens from the cookies in a user's request.
+//! Extracts application-generated session tokens from cookies.
 //!
 //! A web framework stores each session under a key. The cookie contains the last part of that key,
 //! often with a signature. The signature doesn't need to be verified here, because a random ID
@@ -13,11 +13,10 @@ use curfew_service::own_token::hash_of_own;
 
 /// The maximum number of tokens per request. Any more are ignored.
 const OWN_TOKENS_MAX: usize = 16;
-/// Express writes this before an id that it has signed.
 const SIGNED_BY_EXPRESS: &str = "s:";
 
-/// The tokens that the cookies with this name may represent. `prefix` is the start of the key,
-/// which the cookies omit. Cookies that contain a Curfew-generated credential are skipped.
+/// Returns the candidate tokens in the cookies named `name`, each prepended with the key `prefix`.
+/// Cookies that contain a Curfew-issued credential are skipped.
 pub(crate) fn own_tokens<'a>(
     name: &str,
     prefix: &str,
@@ -46,13 +45,13 @@ pub(crate) fn own_tokens<'a>(
     tokens
 }
 
-/// Spring's cookie is a UUID in Base64.
+/// Decodes a Spring session cookie, which is a Base64-encoded UUID.
 fn id_of_spring(value: &str) -> Option<String> {
     let id = String::from_utf8(STANDARD.decode(value).ok()?).ok()?;
     (id.len() == 36 && id.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-')).then_some(id)
 }
 
-/// The id in a signed cookie: `<id>.<signature>`, in Express `s:<id>.<signature>`.
+/// Extracts the ID from `<id>.<signature>` or Express's `s:<id>.<signature>`.
 fn without_signature(value: &str) -> Option<&str> {
     let (id, _) = value.rsplit_once('.')?;
     Some(id.strip_prefix(SIGNED_BY_EXPRESS).unwrap_or(id))

@@ -1,5 +1,5 @@
-//! Detects plain JWT libraries and introspection clients that depend on this node. They use a single
-//! URL, so they fail when it leads to a node that is down.
+//! Detects third-party JWT libraries and introspection clients that connect directly to this node.
+//! They use a single URL, so they cannot fail over if the node goes down.
 
 use crate::request::call::Call;
 use actix_web::http::header::HOST;

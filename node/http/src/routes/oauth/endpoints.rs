@@ -20,7 +20,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// How a client can send its API key, besides as a bearer token.
+/// Supported client authentication methods, in addition to bearer tokens.
 const AUTH_METHODS: [&str; 2] = ["client_secret_basic", "client_secret_post"];
 
 #[derive(Serialize, JsonSchema)]
@@ -100,8 +100,8 @@ pub(crate) struct Introspected {
     said: Map<String, Value>,
 }
 
-/// The claims that a JWT for the session would contain. Custom claims that have the same name as a
-/// response field are removed.
+/// Builds the response from the session's JWT claims, dropping custom claims that collide with a
+/// response field.
 fn introspect_session(
     shared: &ApiContext,
     accepted: &AcceptedSession,
@@ -135,8 +135,8 @@ fn introspect_session(
     })
 }
 
-/// `POST /oauth2/revoke`: ends the session of a credential. A credential that is unknown or not
-/// valid any more is not an error.
+/// `POST /oauth2/revoke`: revokes a credential's session. An unknown or invalid credential is not
+/// an error.
 pub(crate) struct RevokeToken(String);
 
 impl WriteRequest for RevokeToken {

@@ -14,23 +14,21 @@ use curfew_model::domain::Alg;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::jwt;
 
-/// The maximum time for which clients may cache the public keys, in seconds. The actual time never
-/// exceeds half of the key lead time, because otherwise a cached set without the next key could
-/// still be in use when that key starts signing. Keys from a stale node must not be cached at all,
-/// because the node may have missed a withdrawal.
+/// Upper bound on `max-age` for public keys. `max-age` is also capped at half the key lead time, so
+/// that clients fetch the next key before it starts signing. A stale node disables caching, because
+/// it may have missed a withdrawal.
 const CACHED_MAX_SECONDS: u64 = 300;
 
 /// The content type that every client accepts for a JWK Set.
 const JSON: &str = "application/json";
 /// The registered content type of a JWK Set (RFC 7517, section 8.5.1), for clients that ask for it.
 const JWK_SET: &str = "application/jwk-set+json";
-/// The usual content type of PEM.
 const PEM: &str = "application/x-pem-file";
 
-/// `GET /.well-known/jwks.json`: the keys of one algorithm, by default the one of the key that
-/// signs.
+/// `GET /.well-known/jwks.json`: returns the keys for one algorithm, which defaults to the current
+/// signing algorithm.
 pub(crate) async fn jwks(call: Call) -> HandlerResult {
-    // Read the freshness before the keys. Read later, it would prove nothing about these keys.
+    // Check freshness first. A later check could be true of a newer state than the keys came from.
     let fresh = call.shared.cluster.freshness().fresh;
     let keys = jwt::keys(&call.shared)?;
     let document = document(&keys, call.query.get("alg"))?;
@@ -73,7 +71,7 @@ pub(crate) async fn pem(call: Call) -> HandlerResult {
     Ok(cacheable_response(&call, fresh, pem, PEM))
 }
 
-/// The response with the headers for caches. It has no body if the client already has this version.
+/// Builds a response with caching headers, or a 304 if the client's `ETag` matches.
 fn cacheable_response(call: &Call, fresh: bool, body: &str, media_type: &str) -> HttpResponse {
     let etag = format!(
         "\"{}\"",
@@ -106,7 +104,7 @@ fn cacheable_response(call: &Call, fresh: bool, body: &str, media_type: &str) ->
     }
 }
 
-/// Whether `Accept` names a content type. Weights are ignored.
+/// Returns whether `Accept` explicitly lists `media_type`. Quality values are ignored.
 fn asks_for(headers: &HeaderMap, media_type: &str) -> bool {
     let essence = |part: &str| {
         part.split(';')

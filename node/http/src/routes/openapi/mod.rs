@@ -24,7 +24,7 @@ use std::sync::OnceLock;
 
 static DOCUMENT: OnceLock<String> = OnceLock::new();
 
-/// The response with the document of all routes. The document is made once.
+/// Serves the OpenAPI document, generating it on first use.
 pub(crate) fn show(routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
     let document = DOCUMENT.get_or_init(|| document(routes, groups).to_string());
     HttpResponse::Ok()
@@ -33,7 +33,7 @@ pub(crate) fn show(routes: &[Route], groups: &[(&str, &str)]) -> HttpResponse {
         .body(document.as_str())
 }
 
-/// Collects the schemas of requests and of responses: the two schemas of one type may differ.
+/// Separate generators for requests and responses, because a type's schema can differ between them.
 struct Schemas {
     asked: SchemaGenerator,
     reported: SchemaGenerator,
@@ -41,7 +41,7 @@ struct Schemas {
 
 impl Schemas {
     fn new() -> Self {
-        // Generators of clients accept `{}` for any value, but not `true`.
+        // Client generators understand `{}` as "any value", but not `true`.
         let mut any_value = ReplaceBoolSchemas::default();
         any_value.skip_additional_properties = true;
         let join_lines = RecursiveTransform(|schema: &mut Schema| {
@@ -117,7 +117,7 @@ fn server(route: &Route) -> Value {
 fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     let about = paragraphs(route.about);
     let (summary, details) = about.split_once("\n\n").unwrap_or((&about, ""));
-    // The same path exists without `/admin`.
+    // Keep `admin` in this operation ID, because the same path also exists without `/admin`.
     let keeps_admin = route.pattern == "/admin/v1/sessions/{session_id}";
     let is_telling = |word: &&str| match *word {
         "" | "v1" | "well" | "known" => false,
@@ -147,7 +147,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
     operation
 }
 
-/// The credential and the listeners in words, because many tools do not show scopes.
+/// Describes a route's credentials and listeners in prose, because many tools don't show scopes.
 fn access(route: &Route) -> String {
     let credential = match route.access {
         RouteAccess::Open => "Does not require an API key".to_owned(),
@@ -286,14 +286,14 @@ fn headers(route: &Route, status: u16) -> Map<String, Value> {
     route.headers(status).into_iter().map(header).collect()
 }
 
-/// Joins the lines of each paragraph of a doc comment, so that a search finds every phrase.
+/// Joins the lines of each paragraph, so that line breaks don't defeat text search.
 fn paragraphs(comment: &str) -> String {
     let join = |paragraph: &str| paragraph.split_whitespace().collect::<Vec<_>>().join(" ");
     let joined: Vec<String> = comment.split("\n\n").map(join).collect();
     joined.join("\n\n")
 }
 
-/// A request and its response for some routes. `node/tests/http/documented.rs` sends the requests.
+/// Loads the example requests and responses. An integration test runs these requests.
 fn examples() -> Value {
     serde_json::from_str(include_str!("examples.json")).expect("the examples are JSON")
 }

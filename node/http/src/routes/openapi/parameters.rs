@@ -6,7 +6,6 @@ use crate::request::route::{Route, RouteAccess};
 use curfew_service::error::Kind;
 use serde_json::{Value, json};
 
-/// The pattern of a position.
 const POSITION: &str = "^[0-9a-f]{8}\\.[0-9]{1,18}$";
 
 pub(super) fn parameters(route: &Route) -> Vec<Value> {

@@ -6,15 +6,14 @@ use actix_web::http::Method;
 use curfew_service::error::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The routes whose response a client can keep: with the newest `ETag` in `If-None-Match`, it gets
-/// 304.
+/// Routes that return 304 if `If-None-Match` contains the current `ETag`.
 const CACHED: [&str; 4] = [
     "/.well-known/jwks.json",
     "/keys/{kid}.pem",
     "/console",
     "/console/{file}",
 ];
-/// The other routes whose response has an `ETag`, unless the method is `DELETE`.
+/// Non-cacheable routes that return an `ETag`, except for `DELETE`.
 const VERSIONED: [&str; 4] = [
     "/v1/sessions",
     "/v1/sessions/{session_id}",
@@ -26,17 +25,17 @@ const VERSIONED: [&str; 4] = [
 pub(super) const DATA: &str = "/v1/sessions/{session_id}/data";
 
 impl Route {
-    /// Whether a client that has the newest version gets 304.
     pub(super) fn is_cached(&self) -> bool {
         CACHED.contains(&self.pattern)
     }
 
-    /// Whether a request may write. `authenticate` does if it extends a session.
+    /// Returns whether the route can write. This includes `authenticate`, which can extend a
+    /// session.
     pub(super) fn may_write(&self) -> bool {
         self.effect.changes() || self.refuses.contains(&Kind::IdempotencyKeyReused)
     }
 
-    /// The headers of the responses with this status: name and description.
+    /// Returns the name and description of each response header for `status`.
     #[must_use]
     pub fn headers(&self, status: u16) -> Vec<(&'static str, &'static str)> {
         let mut headers = vec![(
@@ -97,7 +96,6 @@ impl Route {
         headers
     }
 
-    /// The errors that the route can return, by status.
     pub(super) fn refusals(&self) -> BTreeMap<u16, Vec<Kind>> {
         if let RouteAccess::Proxy(_) = self.access {
             let of_user = vec![
@@ -197,7 +195,7 @@ impl Route {
         by_status
     }
 
-    /// The statuses that the document declares for the route.
+    /// Returns the route's documented status codes.
     #[must_use]
     pub fn statuses(&self) -> BTreeSet<u16> {
         let not_modified = self.is_cached().then_some(304);

@@ -56,7 +56,7 @@ fn every_route_and_reference_is_in_the_document() {
     );
 }
 
-/// Generators of clients cannot read other schemas.
+/// Client generators fail on boolean schemas and on arrays without an item schema.
 #[test]
 fn client_generators_can_read_every_schema() {
     fn look(place: &str, schema: &Value) {

@@ -5,9 +5,9 @@
 //! The streams also enter the worker's local queue together, whereas a task woken by another thread
 //! would wait behind every request that arrives in the meantime.
 //!
-//! Heartbeats are sent to small groups of streams in sequence, with pauses in between, so that a
-//! revocation never waits for a full round of heartbeats, either here or at the receivers. A stream
-//! that has not sent its heartbeat yet sends both in one write.
+//! Heartbeats go out to small groups of streams with pauses in between, so that a revocation never
+//! queues behind a full round of heartbeats, either here or at the receivers. If a stream's
+//! heartbeat is still pending, it is sent in the same write as the revocation.
 
 use curfew_consensus::feed::{Hub, Urgency};
 use curfew_platform::clock::wait;
@@ -17,35 +17,34 @@ use std::rc::Rc;
 use std::task::Waker;
 use std::time::Duration;
 
-/// How many streams send a heartbeat together, unless the round would take too long then.
+/// Minimum number of streams woken together for a heartbeat. Groups grow to keep the round short.
 const GROUP_MIN: usize = 16;
-/// The pause between groups, in milliseconds.
 const PAUSE_MS: u64 = 4;
-/// The pauses of a round take at most this part of the heartbeat interval. The lease of the last
-/// verifier has that much less time left when its heartbeat arrives.
+/// A round's pauses total at most the heartbeat interval divided by this value, because the delay
+/// eats into the last verifier's lease.
 const ROUND_PART: u64 = 5;
 
 thread_local! {
-    /// A worker belongs to one listener, and so to one hub.
+    /// One queue per thread is enough, because each worker serves a single hub.
     static OF_WORKER: RefCell<Option<Rc<WaitingStreams>>> = const { RefCell::new(None) };
 }
 
-/// The place of one stream among the streams of its worker.
+/// A stream's handle to its worker's wait queue.
 pub(crate) struct StreamWaker {
     streams: Rc<WaitingStreams>,
     slot: Slot,
 }
 
-/// Has a waker while its stream is in the queue.
+/// Holds a stream's waker while the stream is queued.
 type Slot = Rc<Cell<Option<Waker>>>;
 
-/// The streams that have nothing to send, in the order in which they began to wait. So each stream
-/// keeps its place in the rounds. A closed stream stays until the next heartbeat.
+/// A FIFO queue of idle streams, so that each stream keeps its position from round to round. Closed
+/// streams are removed at the next heartbeat.
 #[derive(Default)]
 struct WaitingStreams(RefCell<VecDeque<Slot>>);
 
 impl StreamWaker {
-    /// Adds a stream to those of this worker. The first one starts the worker's task.
+    /// Creates a handle, spawning the worker's fan-out task on first use.
     pub(crate) fn new(hub: &Hub) -> Self {
         let streams =
             OF_WORKER.with_borrow_mut(|own| own.get_or_insert_with(|| start(hub)).clone());
@@ -55,8 +54,8 @@ impl StreamWaker {
         }
     }
 
-    /// Wakes the task after the next signal of the hub. Call it in the poll that found nothing to
-    /// send: the worker's task cannot run between the two, so no signal is missed.
+    /// Registers `waker` for the hub's next signal. Call this in the same poll that found nothing
+    /// to send, so that the fan-out task cannot run in between and no signal is missed.
     pub(crate) fn register(&self, task: &Waker) {
         if self.slot.replace(Some(task.clone())).is_none() {
             self.streams.0.borrow_mut().push_back(self.slot.clone());
@@ -99,7 +98,7 @@ impl WaitingStreams {
     }
 }
 
-/// The streams that are still to be woken for a signal.
+/// Tracks progress through the streams to wake for one signal.
 #[derive(Default)]
 struct Round {
     left: usize,

@@ -35,12 +35,10 @@ static LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// The header in which a verifier lists the revocation scopes that it supports. A verifier that
 /// omits the header does not support the `change` scope.
 static SCOPES: HeaderName = HeaderName::from_static("curfew-scopes");
-/// The maximum length of a nonce, in characters.
 const NONCE_MAX: usize = 128;
 /// How long to spend checking whether the cluster's log has reached a client's position. If the
 /// check is inconclusive and the client remains ahead, the stream sends `resync` anyway.
 const INVENTED_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The maximum length of a subscriber ID, in bytes.
 const SUBSCRIBER_MAX: usize = 128;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -149,17 +147,15 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
     Ok(response)
 }
 
-/// Completes only if the cluster's log turns out not to have reached `index`, which is ahead of
-/// this node. That means the client either made up the index or received it before the nodes were
-/// restored from a copy. In all other cases, the future stays pending.
+/// Completes if `index` turns out to be beyond the end of the cluster's log, and otherwise stays
+/// pending. Such an index is either bogus or from before the nodes were restored from a copy.
 async fn wait_until_index_is_disproved(cluster: Cluster, index: LogIndex) {
     if cluster.caught_up(index, INVENTED_WAIT_MAX).await != Err(CatchUpError::Ahead) {
         std::future::pending().await
     }
 }
 
-/// The body of an open stream: its events, plus the check of the client's position if that is still
-/// running.
+/// The response body of an open event stream.
 struct StreamBody {
     events: Stream,
     waker: StreamWaker,
@@ -240,7 +236,8 @@ impl AckRequest {
     }
 }
 
-/// Whether the caller supports `change` revocations, which invalidate only a session's older JWTs.
+/// Returns whether the caller supports `change` revocations, which invalidate only a session's
+/// older JWTs.
 fn knows_changes(headers: &HeaderMap) -> Result<bool, Problem> {
     let scopes = one_header(headers, &SCOPES)?.unwrap_or_default();
     Ok(scopes.split(',').any(|scope| scope.trim() == "change"))

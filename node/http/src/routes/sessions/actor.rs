@@ -23,10 +23,7 @@ pub struct ActorRequest {
 }
 
 impl ActorRequest {
-    /// Checks what can be checked without the staff member's session.
-    ///
-    /// # Errors
-    /// Names the wrong member.
+    /// Runs the checks that don't require the staff member's session.
     pub(super) fn check(&self, has_user: bool, has_factors: bool) -> Result<(), Problem> {
         check_reason(&self.reason).map_err(|error| Problem::field(format!("actor.{error}")))?;
         if !has_user {
@@ -42,10 +39,10 @@ impl ActorRequest {
         Ok(())
     }
 
-    /// The staff member as the service takes one.
+    /// Converts the request to the service's representation.
     ///
     /// # Errors
-    /// Unless the request names the session in exactly one way.
+    /// Fails unless exactly one of the session fields is set.
     pub(super) fn read(&self) -> Result<NewActor, Problem> {
         let session = match (&self.session_token, &self.session_jwt, &self.session_id) {
             (Some(token), None, None) if !is_jwt(token) => ActorSession::Credential(token.clone()),

@@ -87,7 +87,7 @@ pub(crate) async fn refresh(mut call: Call) -> HandlerResult {
 }
 
 /// Returns the cached response for a credential if it is still valid, this node is fresh, and the
-/// caller can access the session. `name` is the credential's [name](SessionCredential::name).
+/// caller can access the session.
 fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
     call.shared.must_be_fresh().ok()?;
     let now = call.shared.cluster.now();
@@ -104,7 +104,6 @@ fn kept_response(call: &Call, name: &str) -> Option<HttpResponse> {
         })
 }
 
-/// Builds the 200 response for a valid credential.
 fn ok(body: Bytes) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(ContentType::json())
@@ -137,8 +136,7 @@ pub struct AuthenticateRequest {
     pub with_data: Option<bool>,
 }
 
-/// Whether the request is a local validity check with no other options. Only these requests use the
-/// response cache.
+/// Only local validity checks with no other options use the response cache.
 fn is_plain(request: &CheckedAuthenticate) -> bool {
     request.level == ReadConsistency::Local
         && request.extend_ms.is_none()

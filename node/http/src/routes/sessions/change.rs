@@ -21,7 +21,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-/// The content types that the body may have.
 pub(crate) const PATCH_TYPES: &[&str] = &["application/json", "application/merge-patch+json"];
 
 /// `PATCH /v1/sessions/{session_id}`
@@ -51,8 +50,8 @@ impl WriteRequest for ChangeSession {
         Ok(call.service().change(self.id, change, confirms).await?)
     }
 
-    /// Shows the current session, and the token that the change gave it. If the change was to apply
-    /// at once, also shows who has heard of it.
+    /// Returns the updated session and its new token, if any. For an immediate change, the response
+    /// also reports how far the change has propagated.
     async fn answer(&self, call: &Call, mut written: AppliedWrite) -> HandlerResult {
         let receipt = match self.request.apply {
             Apply::NextJwt => None,
@@ -78,7 +77,7 @@ impl WriteRequest for ChangeSession {
     }
 }
 
-/// `null` removes all members. A value that is left out changes nothing.
+/// Deserializes a merge patch. `null` clears all fields.
 fn read_merge<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Merge, D::Error> {
     Option::deserialize(deserializer).map(|patch| patch.map_or(Merge::Clear, Merge::Patch))
 }

@@ -6,13 +6,12 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use curfew_model::domain::{Blob, Policy};
 use curfew_service::error::Problem;
 
-/// Standard Base64. Not every client sends the padding.
+/// Standard Base64, with optional padding because some clients omit it.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Encodes the data for a JSON field.
 pub(super) fn encoded(data: &Blob) -> String {
     BASE64.encode(&data.0)
 }
@@ -20,7 +19,7 @@ pub(super) fn encoded(data: &Blob) -> String {
 /// Decodes the data from a JSON field.
 ///
 /// # Errors
-/// A field error when it is not Base64, or larger than the policy allows.
+/// Fails if the text is not valid Base64 or the data exceeds the policy's size limit.
 pub(super) fn decoded(member: &str, text: &str, policy: &Policy) -> Result<Blob, Problem> {
     let bytes = BASE64.decode(text).map_err(|_| {
         Problem::field(format!(

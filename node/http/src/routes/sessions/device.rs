@@ -11,7 +11,6 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
-/// The attributes of a session.
 pub(crate) struct Attributes(Map<String, Value>);
 
 impl Attributes {
@@ -67,8 +66,8 @@ impl DeviceFacts {
     }
 }
 
-/// What the JSON of a session's attributes says about its device, in one line: "Pixel 9, Chrome on
-/// Android, 203.0.113.69, Lisbon". `None` if it says nothing.
+/// Summarizes the device in a session's JSON attributes, such as "Pixel 9, Chrome on Android,
+/// 203.0.113.69, Lisbon". Returns `None` if there is no device information.
 #[must_use]
 pub fn describe_device(attributes: &str) -> Option<String> {
     let attributes = Attributes::parse(attributes);
@@ -95,7 +94,7 @@ impl DeviceActor {
     }
 }
 
-/// What [`SessionDevice`] needs from the state.
+/// The owned data that a [`SessionDevice`] borrows from.
 pub(crate) struct FoundDevice {
     pub(crate) session: Arc<Session>,
     pub(crate) status: SessionStatus,

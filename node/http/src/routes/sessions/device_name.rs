@@ -1,13 +1,12 @@
 //! Derives a readable device name, such as "Chrome on macOS", from the `User-Agent` of a browser or
 //! app.
 
-/// The most characters of the name that an app gives itself.
+/// Maximum length of an app or model name.
 const APP_CHARS_MAX: usize = 40;
-/// An app whose name is not known.
 const APP: &str = "App";
 
-/// What a `User-Agent` contains, and the system that this means. The first match counts: phones
-/// with Windows name Android too, and Android names Linux.
+/// Maps `User-Agent` substrings to operating systems. Order matters: Windows Phone also claims to
+/// be Android, and Android to be Linux.
 const SYSTEMS: &[(&str, &str)] = &[
     ("Windows Phone", "Windows Phone"),
     ("Xbox", "Xbox"),
@@ -24,7 +23,8 @@ const SYSTEMS: &[(&str, &str)] = &[
     ("FreeBSD", "FreeBSD"),
 ];
 
-/// The same for browsers. Most of them also name Chrome and Safari, so these two come last.
+/// Maps `User-Agent` substrings to browsers. Chrome and Safari come late because most other
+/// browsers also mention them.
 const BROWSERS: &[(&str, &str)] = &[
     ("Edg/", "Edge"),
     ("EdgA/", "Edge"),
@@ -42,18 +42,18 @@ const BROWSERS: &[(&str, &str)] = &[
     ("FxiOS/", "Firefox"),
     ("Firefox/", "Firefox"),
     ("Electron/", APP),
-    // The view of a web page inside an app on Android.
+    // An Android WebView.
     ("; wv)", APP),
     ("CriOS/", "Chrome"),
     ("Chrome/", "Chrome"),
     ("Trident/", "Internet Explorer"),
     ("MSIE ", "Internet Explorer"),
     ("Safari/", "Safari"),
-    // The same on an iPhone: it names the engine, but no browser.
+    // An iOS web view reports only the engine.
     ("AppleWebKit/", APP),
 ];
 
-/// The device with this `User-Agent`; `None` if the text tells nothing.
+/// Returns a display name for the device, or `None` if the user agent is unrecognized.
 pub(super) fn device_name(user_agent: &str) -> Option<String> {
     match (browser(user_agent), system(user_agent)) {
         (Some(program), Some(system)) => Some(format!("{program} on {system}")),
@@ -61,16 +61,16 @@ pub(super) fn device_name(user_agent: &str) -> Option<String> {
     }
 }
 
-/// The operating system, such as "macOS".
+/// Returns the operating system, such as "macOS".
 pub(super) fn system(user_agent: &str) -> Option<&'static str> {
     first_name_in(SYSTEMS, user_agent)
 }
 
-/// The browser or app, such as "Chrome".
+/// Returns the browser or app, such as "Chrome".
 pub(super) fn browser(user_agent: &str) -> Option<String> {
     if user_agent.starts_with("Mozilla/") {
         first_name_in(BROWSERS, user_agent).map(|browser| match (browser, system(user_agent)) {
-            // Small browsers of other systems name Safari too.
+            // Minor browsers on non-Apple systems also claim to be Safari.
             ("Safari", Some("Android" | "Linux" | "Windows")) => "Browser".to_owned(),
             _ => browser.to_owned(),
         })
@@ -79,15 +79,14 @@ pub(super) fn browser(user_agent: &str) -> Option<String> {
     }
 }
 
-/// The model of an Android device, as in `(Linux; Android 15; Pixel 9 Build/AP4A)`. Other systems
-/// name none.
+/// Extracts the model from `(Linux; Android 15; Pixel 9 Build/AP4A)`. Only Android reports a model.
 pub(super) fn model(user_agent: &str) -> Option<&str> {
     let (_, after) = user_agent.split_once("; Android ")?;
     let (_, model) = after.split_once("; ")?;
     let model = model.split([';', ')']).next()?;
     let model = model.split(" Build/").next()?.trim();
-    // Chrome hides the model behind `K`. Firefox names only the kind of device, and old browsers
-    // their language.
+    // Instead of the model, Chrome sends `K`, Firefox sends the device type, and old browsers send
+    // the locale.
     let is_language =
         model.len() == 5 && model.as_bytes()[2] == b'-' && model.starts_with(char::is_lowercase);
     let is_model = !is_language && !["", "K", "wv", "Mobile", "Tablet"].contains(&model);
@@ -99,7 +98,7 @@ fn first_name_in(names: &[(&str, &'static str)], user_agent: &str) -> Option<&'s
     found.map(|(_, name)| *name)
 }
 
-/// The name that an app gives itself, as in `My%20Shop/4.2 (iPhone; iOS 18.1)`.
+/// Extracts the app name from `My%20Shop/4.2 (iPhone; iOS 18.1)`.
 fn app_name(user_agent: &str) -> Option<String> {
     let name = user_agent.split(['/', '(']).next()?.replace("%20", " ");
     let name = name.trim();

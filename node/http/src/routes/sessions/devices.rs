@@ -28,7 +28,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The reason that ended sessions and the revocation feed show.
 const REASON: &str = "ended by the user";
 
 /// `GET /v1/devices`

@@ -173,7 +173,8 @@ impl CheckedRevoke {
     }
 }
 
-/// What the log line shows as a keyed hash.
+/// Returns the bytes that identify the target in the request log, which records only their keyed
+/// hash.
 pub(super) fn target_tag(target: &RevokeTarget) -> Vec<u8> {
     match target {
         RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => id.0.to_vec(),
@@ -187,7 +188,6 @@ pub(super) fn target_tag(target: &RevokeTarget) -> Vec<u8> {
     }
 }
 
-/// What a receipt shows.
 fn receipt_target(target: &RevokeTarget) -> Option<ReceiptTarget> {
     Some(match target {
         RevokeTarget::Id(id) | RevokeTarget::Version(id, _) => ReceiptTarget::Id(*id),
@@ -244,7 +244,7 @@ pub struct RevokeRequest {
     pub dry_run: Option<bool>,
 }
 
-/// A checked [`RevokeRequest`].
+/// A validated [`RevokeRequest`].
 #[derive(Debug)]
 pub(crate) struct CheckedRevoke {
     target: RevokeTarget,
@@ -352,8 +352,8 @@ fn target(body: RevokeRequest) -> Result<RevokeTarget, Problem> {
     }
 }
 
-/// Rejects an empty name. An unknown name is not an error, because there is simply nothing to
-/// revoke, but an empty name indicates a bug in the caller.
+/// Rejects an empty selector, which indicates a bug in the caller. An unknown selector is not an
+/// error, because there is simply nothing to revoke.
 fn not_empty(member: &str, text: String) -> Result<String, Problem> {
     if text.is_empty() {
         Err(Problem::field(format!("{member} must not be empty")))

@@ -73,7 +73,7 @@ pub(crate) struct RevocationProgress {
     nodes: Vec<NodeProgress>,
 }
 
-/// The data of an event `problem`: the revocation is applied, but could not be confirmed.
+/// The payload of a `problem` event: the revocation was applied but could not be confirmed.
 #[derive(Serialize)]
 struct UnconfirmedEvent<'a> {
     status: u16,
@@ -81,7 +81,6 @@ struct UnconfirmedEvent<'a> {
     detail: &'a str,
 }
 
-/// How many sessions a revocation has ended.
 #[derive(Clone, Default)]
 pub(super) struct EndedSessions {
     pub(super) revoked: u64,
@@ -99,7 +98,7 @@ pub(super) fn session_id_warning(id: &str) -> Option<&'static str> {
     )
 }
 
-/// A confirmation that has ended, and the position of its receipt if the cluster will keep one.
+/// The result of a confirmation and the position of its receipt, if one will be stored.
 type Finished = Result<(ConfirmResult, Option<Position>), Problem>;
 
 impl SessionsEnded {
@@ -135,8 +134,8 @@ impl SessionsEnded {
     }
 }
 
-/// The response to a revocation. A replay shows the original number of sessions. A confirmed
-/// revocation gets a receipt about `subject`.
+/// Builds the response to a revocation, confirming it and storing a receipt if requested. A
+/// replayed response reports the original session count.
 pub(super) async fn ended(
     call: &Call,
     mut written: AppliedWrite,
@@ -198,7 +197,6 @@ fn finish(
     }
 }
 
-/// The response to a revocation that is not confirmed.
 pub(super) fn answer(
     call: &Call,
     revoked: EndedSessions,
@@ -214,8 +212,8 @@ pub(super) fn answer(
     .respond(at))
 }
 
-/// Whether the caller accepts events, but not JSON. A caller that accepts both gets JSON, as before
-/// there were events.
+/// Returns whether the caller accepts only an event stream. A caller that also accepts JSON gets
+/// JSON.
 fn asks_for_events(headers: &HeaderMap) -> bool {
     let accepted = headers
         .get_all(ACCEPT)
@@ -235,7 +233,6 @@ fn asks_for_events(headers: &HeaderMap) -> bool {
             .all(|media_type| media_type == "text/event-stream")
 }
 
-/// A confirmation whose caller watches it.
 struct WatchedConfirmation {
     shared: Arc<ApiContext>,
     started: BootTime,
@@ -245,8 +242,8 @@ struct WatchedConfirmation {
     confirmation: LocalBoxFuture<'static, Finished>,
 }
 
-/// Events `progress` while the confirmation runs. The last event is `ended`, with the JSON response,
-/// or `problem`.
+/// Streams `progress` events during the confirmation, followed by a final `ended` or `problem`
+/// event.
 fn stream_progress(
     call: &Call,
     revoked: EndedSessions,

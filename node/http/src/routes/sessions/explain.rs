@@ -59,8 +59,8 @@ impl ReadRequest for Explain {
     }
 
     fn answer(&self, call: &Call, (found, policy, now): Self::Found) -> HandlerResult {
-        // Verify the JWT only now: this node has just caught up with the keys, the policy and the
-        // time that it depends on.
+        // Verify the JWT here rather than earlier, now that this node has caught up on the keys,
+        // policy, and cluster time.
         let verdict = match &self.presented {
             ExplainSubject::Jwt(jwt, _) => {
                 Some(jwt::examine(&call.shared, jwt, self.audience.as_deref())?)
@@ -77,12 +77,11 @@ impl ReadRequest for Explain {
     }
 }
 
-/// What the caller asks about.
 #[derive(Debug)]
 enum ExplainSubject {
     Id(SessionId),
     Token(TokenHash),
-    /// The JWT, and the session that it names.
+    /// A JWT and its unverified session ID.
     Jwt(String, SessionId),
 }
 
@@ -141,7 +140,6 @@ impl Explain {
     }
 }
 
-/// The rule that decides.
 #[derive(PartialEq, Eq, Debug)]
 struct Rule {
     name: &'static str,
@@ -151,7 +149,7 @@ struct Rule {
 }
 
 impl Rule {
-    /// The rule that ended the session, or that will end it if it is not used again.
+    /// Returns the rule that ended the session, or that will end it if it is not used again.
     fn from_status(session: &Session, status: &SessionStatus) -> Self {
         match status {
             SessionStatus::Active => Self::by_time(
@@ -213,7 +211,7 @@ impl Rule {
         }
     }
 
-    /// Why a JWT is refused although its session may be active.
+    /// Returns the rule that rejects the JWT itself, if any.
     fn against(
         verdict: &Result<VerifiedJwt, VerifyError>,
         found: &FoundSession,

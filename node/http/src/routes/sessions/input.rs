@@ -17,18 +17,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// How far in the future a factor's timestamp may be, in milliseconds. This allows for an
-/// application whose clock is ahead.
+/// How far in the future a factor's timestamp may be, to allow for application clock skew.
 const FACTOR_AHEAD_MAX_MS: u64 = 60_000;
-/// The most audiences of a session.
+/// Maximum number of audiences per session.
 const AUDIENCE_MAX: usize = 16;
-/// The maximum length of an audience, in bytes.
 const AUDIENCE_ENTRY_MAX_BYTES: usize = 255;
 
-/// Checks the values of a new session.
-///
-/// # Errors
-/// Names the first invalid field.
+/// Validates a session creation request, reporting the first invalid field.
 pub(crate) fn check_start(
     request: StartRequest,
     policy: &Policy,
@@ -109,7 +104,7 @@ pub(crate) fn check_start(
 }
 
 /// The session to create.
-// A client can send `Object` as raw text, so that no long number is rounded before the node sees it.
+// `Object` is generic so that a client can pass raw JSON without rounding large numbers.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartRequest<Object = Map<String, Value>> {
@@ -140,7 +135,7 @@ pub struct StartRequest<Object = Map<String, Value>> {
     ///
     /// This field requires the additional scope `sessions:revoke`, and the call is recorded in the
     /// audit log. While any member runs an earlier release, the node returns 400.
-    // A node of an earlier release refuses the member, even with `null`.
+    // Older releases reject this field even if it is `null`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces_token: Option<String>,
     /// The ID token from the login at your identity provider, which your application must have
@@ -198,10 +193,6 @@ pub struct StartRequest<Object = Map<String, Value>> {
 }
 
 impl StartRequest {
-    /// Reads the body.
-    ///
-    /// # Errors
-    /// Names the member that is unknown or has another type.
     pub(crate) fn read(mut body: JsonObject) -> Result<Self, Problem> {
         let rounded = body.take_rounding_error();
         Ok(Self {
@@ -210,12 +201,11 @@ impl StartRequest {
         })
     }
 
-    /// The session token that the application has chosen.
     pub(super) fn own_token(&self) -> Option<&str> {
         self.session_token.as_deref()
     }
 
-    /// The staff member who acts, and the user.
+    /// Returns the impersonator and the ID of the impersonated user.
     pub(super) fn actor(&self) -> Option<(&ActorRequest, &str)> {
         self.actor.as_ref().zip(self.user_id.as_deref())
     }
@@ -234,7 +224,7 @@ fn token_of(member: &str, session: &str, text: &str) -> Result<TokenHash, Proble
     }
 }
 
-/// Checks the members that only a session with a user can have.
+/// Rejects fields that require a user.
 fn must_suit_a_visitor(factors: &[Factor], names_visitor: bool) -> Result<(), Problem> {
     if names_visitor {
         Err(Problem::field(
@@ -279,10 +269,6 @@ impl From<AcrName> for Acr {
     }
 }
 
-/// Checks a user id.
-///
-/// # Errors
-/// Says which rule is broken.
 pub(crate) fn user_id(text: String) -> Result<String, Problem> {
     check_user_id(&text).map_err(|error| Problem::field(error.to_string()))?;
     Ok(text)
@@ -291,7 +277,7 @@ pub(crate) fn user_id(text: String) -> Result<String, Problem> {
 /// Checks a lifetime and converts it from seconds to milliseconds.
 ///
 /// # Errors
-/// [`curfew_service::error::Kind::AbovePolicyCap`] that says what the cap is; a field error for 0.
+/// Fails if the lifetime is zero or exceeds `cap_ms`.
 pub(crate) fn lifetime(
     member: &str,
     seconds: Option<u64>,
@@ -310,11 +296,7 @@ pub(crate) fn lifetime(
     }
 }
 
-/// Checks one factor. It counts as verified now if it has no time, or a time slightly in the
-/// future.
-///
-/// # Errors
-/// Names the invalid field.
+/// Validates a factor. A timestamp that is missing or slightly in the future becomes `now`.
 pub(crate) fn factor(name: &str, entry: FactorRequest, now: Timestamp) -> Result<Factor, Problem> {
     let FactorRequest { method, at } = entry;
     if !is_method(&method) {
@@ -473,7 +455,7 @@ mod tests {
 
     #[test]
     fn every_bound_is_kept_to_the_last_byte() {
-        // (the largest value that is allowed, one that is too large, what the error contains)
+        // Each case is (value at the limit, value over the limit, expected error text).
         let of = |member: &str, value: Value| json!({"user_id": "u", member: value});
         let factor = |method: &str, at: &str| json!([{"method": method, "at": at}]);
         let past = "2026-01-01T00:00:00.000Z";
@@ -631,7 +613,7 @@ mod tests {
         }
     }
 
-    /// The examples of RFC 7396, appendix A, that patch an object with an object.
+    /// The object-to-object examples from RFC 7396, appendix A.
     #[test]
     fn patches_merge_as_the_rfc_says() {
         for (target, patch, result) in [
@@ -678,7 +660,7 @@ mod tests {
         }
     }
 
-    /// The stored claims of a session that is started with `number` deep inside its claims.
+    /// Validates a request with `number` in a nested claim and returns the serialized claims.
     fn claims_with(number: &str) -> Result<String, Problem> {
         let body = format!(r#"{{"user_id":"u","claims":{{"a":[{{"n":{number}}}]}}}}"#);
         check_start(
@@ -721,7 +703,7 @@ mod tests {
             let _ = read(&json!({"user_id": user, "ttl_seconds": ttl, "factors": [{"method": method, "at": at}], "audience": audience}));
         }
 
-        /// The integer goes through the start, a patch of another claim, and the payload of a JWT.
+        /// Covers session creation, a patch to another claim, and JWT payload parsing.
         #[test]
         fn integer_stays_the_same_or_is_refused(number in "0|-?[1-9][0-9]{0,24}") {
             let claims = match claims_with(&number) {

@@ -16,11 +16,10 @@ use curfew_service::write::AppliedWrite;
 use curfew_state::{RECEIPT_MAX_BYTES, State};
 use std::sync::Arc;
 
-/// The most characters of each text about the device.
 const TEXT_CHARS_MAX: usize = 128;
 /// The lengths to which a receipt's lists are successively truncated until the receipt fits.
 const LIST_LENGTHS: [usize; 4] = [usize::MAX, 16, 4, 0];
-/// What the caller of a revocation has selected, and why.
+/// The target and reason of a revocation.
 pub(super) struct ReceiptSubject {
     pub(super) target: ReceiptTarget,
     pub(super) reason: Option<String>,
@@ -35,13 +34,13 @@ pub(super) enum ReceiptTarget {
     All,
 }
 
-/// What is known of a receipt before the confirmation.
+/// The receipt fields that are known before the confirmation completes.
 pub(super) struct ReceiptDraft {
     shared: Arc<ApiContext>,
     started: BootTime,
     is_on_admin: bool,
     by: String,
-    /// The application to whose sessions the caller is restricted.
+    /// Set if the caller is restricted to one application's sessions.
     own_application: Option<String>,
     subject: ReceiptSubject,
     index: LogIndex,
@@ -50,7 +49,7 @@ pub(super) struct ReceiptDraft {
 }
 
 impl ReceiptDraft {
-    /// `None` if the revocation has ended no session.
+    /// Returns `None` if no sessions were revoked.
     pub(super) fn new(
         call: &Call,
         written: &AppliedWrite,
@@ -69,7 +68,8 @@ impl ReceiptDraft {
         })
     }
 
-    /// Begins to write the receipt. Returns its position; `None` if the cluster will keep none.
+    /// Stores the receipt in the background. Returns its position, or `None` if it will not be
+    /// stored.
     pub(super) fn keep(self, result: &ConfirmResult) -> Option<Position> {
         let shared = self.shared.clone();
         let receipt = {
@@ -99,13 +99,13 @@ impl ReceiptDraft {
         Some(position)
     }
 
-    /// The receipt without the result of the confirmation.
+    /// Builds the receipt, leaving the confirmation fields empty.
     fn receipt(self, state: &State, Position { cluster, index }: Position) -> Receipt {
         let ReceiptSubject { target, reason } = self.subject;
         let (scope, session, user_id, application) = match target {
             ReceiptTarget::Id(id) => (ReceiptScope::Session(()), state.session(&id), None, None),
             ReceiptTarget::Token(token) => {
-                // Another session may have started under the same token since.
+                // A newer session may have reused the token.
                 let session = state.sessions_by_token(&token).find(|it| it.rev < index);
                 (ReceiptScope::Session(()), session, None, None)
             }
@@ -156,7 +156,7 @@ fn device(session: &Session) -> ReceiptDevice {
     }
 }
 
-/// Adds the result of the confirmation; `None` if even its shortest form is too large.
+/// Adds the confirmation result, truncating it to fit. Returns `None` if it is still too large.
 fn with_result(mut receipt: Receipt, mut result: ConfirmResult) -> Option<Receipt> {
     for most in LIST_LENGTHS {
         result.shorten(most);

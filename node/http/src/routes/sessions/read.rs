@@ -1,4 +1,4 @@
-//! Shows one session, or the sessions of a user.
+//! Routes to get a session or list a user's sessions.
 
 use super::input;
 use super::shape::{SessionAnswer, SessionShape};

@@ -24,10 +24,11 @@ pub struct ChangeReceipt {
 }
 
 impl ChangeReceipt {
-    /// Waits as long as the caller wants, and counts the verifiers of earlier releases.
+    /// Waits for the requested confirmation level and counts the verifiers that run an older
+    /// release.
     ///
     /// # Errors
-    /// As [`ConfirmLevel::wait`].
+    /// See [`ConfirmLevel::wait`].
     pub(super) async fn wait(
         call: &Call,
         written: &mut AppliedWrite,

@@ -20,10 +20,9 @@ use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::io::Write as _;
 
-/// The reason in a session that ended to make room for a newer one.
 const EVICTED: &str = "session limit";
 
-/// The buffer capacity, in bytes, that is enough for most responses, excluding the JWT.
+/// Initial buffer size, which fits most responses excluding the JWT.
 const BODY_BYTES: usize = 640;
 
 /// A session, and its new credentials if there are any.
@@ -54,7 +53,7 @@ pub struct SessionAnswer<'a> {
 }
 
 impl<'a> SessionAnswer<'a> {
-    /// A response without credentials.
+    /// Creates a response without credentials.
     pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
         Ok(Self {
             session: SessionShape::new(session, status)?,
@@ -68,8 +67,8 @@ impl<'a> SessionAnswer<'a> {
         })
     }
 
-    /// Adds the session token or first refresh token for a newly generated secret. Only a retry of the
-    /// same request shows it again.
+    /// Adds the session token or first refresh token for a new secret. The token is returned again
+    /// only if the request is retried.
     pub(crate) fn with_secret(mut self, secret: [u8; 32]) -> Self {
         if self.session.rotation {
             self.refresh_token =
@@ -80,7 +79,6 @@ impl<'a> SessionAnswer<'a> {
         self
     }
 
-    /// Adds the session's data.
     pub(super) fn with_data(self, data: &SessionData) -> Self {
         Self {
             data: Some(data_text::encoded(&data.data)),
@@ -89,7 +87,6 @@ impl<'a> SessionAnswer<'a> {
         }
     }
 
-    /// Adds who has heard of a change that applies at once.
     pub(super) fn with_receipt(self, receipt: ChangeReceipt) -> Self {
         Self {
             receipt: Some(receipt),
@@ -97,7 +94,6 @@ impl<'a> SessionAnswer<'a> {
         }
     }
 
-    /// Adds a JWT.
     pub(crate) fn with_jwt(self, minted: &'a Minted) -> Self {
         Self {
             session_jwt: Some(Cow::Borrowed(&minted.jwt)),
@@ -106,21 +102,13 @@ impl<'a> SessionAnswer<'a> {
         }
     }
 
-    /// The HTTP response.
-    ///
-    /// # Errors
-    /// As [`Self::body`].
     pub(crate) fn respond(self, head: &mut HttpResponseBuilder) -> Result<HttpResponse, Problem> {
         Ok(head.content_type(ContentType::json()).body(self.body()?))
     }
 
-    /// The JSON text.
-    ///
-    /// # Errors
-    /// [`Kind::Internal`] if the session cannot be written as JSON.
     pub(super) fn body(mut self) -> Result<Vec<u8>, Problem> {
-        // The JWT is by far the longest member, and JSON need not escape any of its characters. So
-        // it is copied behind the others.
+        // The JWT is by far the longest field and never needs escaping, so append it directly
+        // instead of running it through the serializer.
         let jwt = self.session_jwt.take().zip(self.jwt_expires_at.take());
         let mut body =
             Vec::with_capacity(BODY_BYTES + jwt.as_ref().map_or(0, |(jwt, _)| jwt.len()));
@@ -146,10 +134,7 @@ pub(super) fn with_session_token(body: &[u8], token: &str) -> Vec<u8> {
     whole
 }
 
-/// The body of the response to a valid credential. A visitor who has not logged in has no JWT.
-///
-/// # Errors
-/// [`Kind::Internal`] if the session cannot be written as JSON.
+/// Serializes a successful `authenticate` response. `minted` is `None` for an anonymous session.
 pub(super) fn authenticated(
     session: &Session,
     minted: Option<&Minted>,
@@ -207,10 +192,7 @@ pub struct SessionShape<'a> {
 }
 
 impl<'a> SessionShape<'a> {
-    /// The session with the status `status`.
-    ///
-    /// # Errors
-    /// [`Kind::Internal`] if the record contains invalid JSON.
+    /// Fails with [`Kind::Internal`] if the stored attributes or claims are not valid JSON.
     pub(crate) fn new(session: &'a Session, status: &'a SessionStatus) -> Result<Self, Problem> {
         Ok(Self {
             session_id: AsText(session.id),
@@ -261,7 +243,6 @@ pub struct RevokedShape<'a> {
     pub index: LogIndex,
 }
 
-/// The name of a session's status in the API.
 pub(crate) fn status_name(status: &SessionStatus) -> &'static str {
     match status {
         SessionStatus::Active => "active",
@@ -281,7 +262,7 @@ pub(super) fn ended_at(status: &SessionStatus) -> Option<Timestamp> {
     }
 }
 
-/// Who revoked the session, and why; `None` if it was not revoked.
+/// Returns who revoked the session and why, or `None` if it was not revoked.
 pub(crate) fn revoked(status: &SessionStatus) -> Option<RevokedShape<'_>> {
     match status {
         SessionStatus::Ended(ending) => revoked_by(ending),
@@ -289,7 +270,7 @@ pub(crate) fn revoked(status: &SessionStatus) -> Option<RevokedShape<'_>> {
     }
 }
 
-/// The same for an ending.
+/// Returns who revoked the session and why, or `None` if it expired.
 pub(crate) fn revoked_by(Ending { at, index, cause }: &Ending) -> Option<RevokedShape<'_>> {
     let (reason, by) = match cause {
         Cause::Expired(_) => return None,

@@ -1,8 +1,8 @@
 //! Creates a session when a user logs in.
 //!
-//! `read` parses the request, `act` validates it against the policy and has the session service
-//! commit it, and `answer` returns the session token and the first JWT. `answer` also runs for a
-//! retry with the same `Idempotency-Key`.
+//! The request is validated against the policy and committed by the session service. The response
+//! contains the session token and the first JWT, and is rebuilt for a retry with the same
+//! `Idempotency-Key`.
 
 use super::input::{StartRequest, check_start};
 use super::shape::{SessionAnswer, with_session_token};

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The most numbers of databases in a report.
+/// Maximum number of Redis databases listed in a report.
 const DATABASES_MAX: usize = 16;
 
 /// A report on the sessions that an application stores through the Redis-compatible endpoint.
@@ -50,7 +50,7 @@ pub struct StoreReport {
 }
 
 impl StoreReport {
-    /// One report for each application that has stored sessions, by name.
+    /// Returns a report for each application that stores data, sorted by name.
     pub(crate) fn all(state: &State) -> impl Iterator<Item = Self> {
         let names = (state.stored_counts().keys()).chain(state.plain_counts().keys());
         let names: BTreeSet<_> = names.collect();
@@ -98,8 +98,8 @@ format!("{} started under the key of a revoked login of the same user, or from a
         report
     }
 
-    /// The findings about the application's users and values. `unmatched` lists the configured paths
-    /// that match nothing, and `suggested` lists the paths that appear to identify the user.
+    /// Returns findings about the application's users and values. `unmatched` lists the configured
+    /// paths that match nothing, and `suggested` lists the paths that appear to identify the user.
     pub(crate) fn findings(
         &self,
         counts: StoredCounts,
@@ -159,7 +159,7 @@ return first.remedy.iter().fold(finding, Finding::step);
             .collect()
     }
 
-    /// The finding for a pattern that covers logins.
+    /// Returns a finding if any sampled non-session keys contain logins.
     pub(crate) fn plain_logins(&self, found: u64) -> Option<Finding> {
         let name = &self.application;
         (found > 0).then(|| {
@@ -198,7 +198,7 @@ return first.remedy.iter().fold(finding, Finding::step);
         ))
     }
 
-    /// Whether a user in whom Curfew sees no session may be logged in all the same.
+    /// Returns whether some sessions could belong to users that Curfew has not identified.
     pub(super) fn may_hide_a_login(&self) -> bool {
         self.reading_again || self.unreadable > 0 || self.with_user < self.sessions
     }
@@ -256,7 +256,6 @@ fn sessions(count: u64) -> String {
     }
 }
 
-/// A number with a comma between its thousands.
 fn with_commas(number: u64) -> String {
     match number {
         ..1000 => number.to_string(),

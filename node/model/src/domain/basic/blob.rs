@@ -4,8 +4,7 @@ use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// Opaque bytes of an application. They may be private, so their text form shows only how many they
-/// are.
+/// Opaque application data. It may be sensitive, so the `Debug` output shows only its length.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Blob(pub Box<[u8]>);
 
@@ -43,7 +42,8 @@ impl<'de> Deserialize<'de> for Blob {
     }
 }
 
-/// Encodes a `Vec<u8>` like a [`Blob`]. The bytes are the same as without this, but are copied at once.
+/// A serde adapter that encodes a `Vec<u8>` in one copy instead of byte by byte. The output is the
+/// same.
 pub(crate) struct InOnePiece;
 
 impl InOnePiece {

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The id of a node in its cluster. The operator chooses it; it is never reused.
+/// Identifies a node within its cluster. The operator chooses the ID, and it is never reused.
 pub type NodeId = u64;
 
-/// An index of the replicated log.
+/// An index into the replicated log.
 pub type LogIndex = u64;
 
 /// Why a string is not a valid ID.
@@ -18,7 +18,7 @@ pub type LogIndex = u64;
 #[error("{0}")]
 pub struct InvalidId(pub &'static str);
 
-/// Writes and reads an id of random bytes as text: a prefix that names the kind of id, and
+/// Implements `Display`, `Debug`, and `FromStr` for an ID that is formatted as a prefix followed by
 /// base64url.
 macro_rules! public_id {
     ($id:ident, $prefix:expr, $wrong:literal) => {
@@ -53,12 +53,11 @@ pub(crate) fn write_base64(bytes: &[u8], f: &mut fmt::Formatter<'_>) -> fmt::Res
     f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
 }
 
-/// The prefix of every session id.
 pub const SESSION_ID_PREFIX: &str = "ses_";
 /// The prefix of every session token. Secret scanners look for it.
 pub const SESSION_TOKEN_PREFIX: &str = "cft_";
 
-/// The public name of a session: 128 random bits, independent of its token.
+/// The public identifier of a session: 128 random bits, unrelated to its token.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SessionId(#[serde(with = "ByteArray")] pub [u8; 16]);
 
@@ -78,7 +77,7 @@ impl fmt::Debug for TokenHash {
     }
 }
 
-/// The SHA-256 of the secret of an API key or of an invitation.
+/// The SHA-256 hash of an API key secret or invitation secret.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct SecretHash(pub [u8; 32]);
 
@@ -88,13 +87,11 @@ impl fmt::Debug for SecretHash {
     }
 }
 
-/// The id of a command: 128 random bits. A command that is sent again under the same id is applied
-/// only once.
+/// A random 128-bit command ID. A command that is retried with the same ID is applied only once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct CommandId(#[serde(with = "ByteArray")] pub [u8; 16]);
 
-/// The random identity of one data directory. A node keeps its node id when its disk is replaced;
-/// this id changes.
+/// A random ID for a data directory. Unlike the node ID, it changes when a node's disk is replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct StoreUuid(pub [u8; 16]);
 
@@ -150,7 +147,8 @@ impl fmt::Debug for NodeKeyHash {
     }
 }
 
-/// The identity of a cluster: eight hexadecimal digits, chosen at random when it forms, never zero.
+/// A random, nonzero ID that is chosen when a cluster forms. It is displayed as eight hexadecimal
+/// digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterId(pub u32);
 
@@ -183,9 +181,7 @@ impl FromStr for ClusterId {
 /// opaque.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Position {
-    /// The cluster that the log belongs to.
     pub cluster: ClusterId,
-    /// The index in that log.
     pub index: LogIndex,
 }
 
@@ -208,8 +204,8 @@ impl FromStr for Position {
         if !canonical {
             return Err(wrong);
         }
-        // No cluster has the id zero. A position with it belongs to another cluster, and is not a
-        // malformed text.
+        // No cluster has the ID zero, but treat such a position as belonging to another cluster
+        // rather than as malformed.
         let cluster = cluster_digits(cluster)
             .map(ClusterId)
             .ok_or_else(|| wrong.clone())?;
@@ -220,7 +216,7 @@ impl FromStr for Position {
     }
 }
 
-/// Reads eight lower-case hexadecimal digits.
+/// Parses exactly eight lowercase hexadecimal digits.
 fn cluster_digits(text: &str) -> Option<u32> {
     let well_formed = text.len() == 8
         && text
@@ -233,8 +229,8 @@ fn cluster_digits(text: &str) -> Option<u32> {
     }
 }
 
-/// Decodes base64url without padding into exactly `N` bytes. `None` for any other text, also if
-/// unused trailing bits are not zero.
+/// Decodes unpadded base64url into exactly `N` bytes. Returns `None` for any other input, including
+/// input with nonzero trailing bits.
 #[must_use]
 pub fn decode_exact<const N: usize>(text: &str) -> Option<[u8; N]> {
     URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok()

@@ -1,10 +1,11 @@
 //! Redis key patterns: `*`, `?`, `[abc]`, `[^a-z]`, and `\` to escape a character.
 
-/// Whether a key fits a pattern. The time grows with the product of both lengths at most.
+/// Returns whether `key` matches `pattern`. Runs in O(pattern length * key length) time.
 #[must_use]
 pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
     let (mut rest, mut at) = (pattern, 0);
-    // After a mismatch, the last `*` takes one more byte. Earlier ones never need to.
+    // On a mismatch, backtrack by letting the last `*` consume one more byte. Earlier stars never
+    // need to be revisited.
     let mut last_star = None;
     loop {
         if let [b'*', after @ ..] = rest {
@@ -29,7 +30,7 @@ pub fn matches_pattern(pattern: &[u8], key: &[u8]) -> bool {
     }
 }
 
-/// Compares one byte with the beginning of the pattern. Returns the rest of the pattern if it fits.
+/// Matches one byte against the start of the pattern. Returns the rest of the pattern on success.
 fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [b'?', rest @ ..] => Some(rest),
@@ -48,7 +49,7 @@ fn match_set(set: &[u8], byte: u8) -> Option<&[u8]> {
     loop {
         set = match set {
             [b']', rest @ ..] => return (is_in != is_negated).then_some(rest),
-            // The pattern ends within the set.
+            // The set has no closing bracket.
             [] => return (is_in != is_negated).then_some(set),
             [b'\\', literal, rest @ ..] => {
                 is_in |= *literal == byte;

@@ -4,11 +4,10 @@
 const DAY_S: i64 = 86_400;
 const DAYS_IN_MONTH: [i64; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
-/// Returns the milliseconds since the Unix epoch; `None` if the text has another form.
+/// Parses a timestamp into milliseconds since the Unix epoch. Returns `None` if it is malformed.
 ///
-/// As section 5.6 allows, `T` and `Z` may be lower-case letters, and a space may stand in place of
-/// the `T`. Second 60 is accepted where a leap second can be, and means the first second of the
-/// next day.
+/// As section 5.6 allows, `T` and `Z` may be lowercase, and a space may replace the `T`. A leap
+/// second (`:60`) is accepted at the end of a UTC day and maps to the first second of the next day.
 pub(crate) fn unix_ms(text: &[u8]) -> Option<i64> {
     let [
         y1,
@@ -57,7 +56,6 @@ pub(crate) fn unix_ms(text: &[u8]) -> Option<i64> {
     Some(seconds * 1_000 + ms)
 }
 
-/// Reads two or four digits.
 fn number(digits: &[u8]) -> Option<i64> {
     digits.iter().try_fold(0, |number, digit| {
         digit
@@ -66,7 +64,8 @@ fn number(digits: &[u8]) -> Option<i64> {
     })
 }
 
-/// Reads a fraction of any length. Returns its milliseconds, rounded down, and what follows it.
+/// Parses optional fractional seconds. Returns the milliseconds, rounded down, and the remaining
+/// input.
 fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let Some(text) = text.strip_prefix(b".") else {
         return Some((0, text));
@@ -76,7 +75,7 @@ fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     (!digits.is_empty()).then(|| (first(0) * 100 + first(1) * 10 + first(2), rest))
 }
 
-/// Reads `Z`, or an offset such as `+02:00`, in seconds.
+/// Parses `Z` or an offset such as `+02:00`.
 fn offset_s(text: &[u8]) -> Option<i64> {
     match text {
         b"Z" | b"z" => Some(0),
@@ -89,7 +88,8 @@ fn offset_s(text: &[u8]) -> Option<i64> {
     }
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar; `None` if there is no such date.
+/// Returns the number of days from 1970-01-01 to a Gregorian date, or `None` if the date is
+/// invalid.
 fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
     let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let month = usize::try_from(month).ok()?.checked_sub(1)?;

@@ -1,11 +1,11 @@
 //! Enums whose persisted form is an explicit tag and a body.
 //!
-//! With a serde derive, the order of the variants would define the format. Here each variant names
-//! its tag. A tag is never reused, and an unknown tag is an error: a node refuses the entry of a
-//! newer node instead of misreading it.
+//! With a serde derive, the order of the variants would define the format. Here each variant
+//! specifies its tag instead. Tags are never reused, and an unknown tag is an error, so a node
+//! rejects an entry from a newer release instead of misreading it.
 
-/// Declares an enum of single-field variants, serialised as the pair `(tag: u8, body)`. A variant
-/// that earlier releases do not know names the format level that brought it:
+/// Declares an enum of single-field variants that is serialized as the pair `(tag: u8, body)`. A
+/// variant added in a later release specifies the format level that introduced it:
 /// `33 => SetSettings(SetSettings) since 14`.
 #[macro_export]
 macro_rules! tagged {
@@ -21,13 +21,13 @@ macro_rules! tagged {
         }
 
         impl $name {
-            /// The tag of this variant in every persisted form.
+            /// Returns the persisted tag of this variant.
             #[must_use]
             $vis fn tag(&self) -> u8 {
                 match self { $( Self::$variant(_) => $tag ),+ }
             }
 
-            /// The name of this variant, without its body, for log lines.
+            /// Returns the variant's name, for logging.
             #[must_use]
             #[allow(dead_code, reason = "only some of these enums are logged")]
             $vis fn variant(&self) -> &'static str {

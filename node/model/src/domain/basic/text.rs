@@ -1,51 +1,37 @@
 //! Validates caller-supplied strings before they enter the replicated state.
 
-/// Why a string was rejected, as a message for the caller.
+/// A validation error, with a message for the caller.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidText(pub String);
 
-/// The longest user id, bytes.
 pub(crate) const USER_ID_MAX_BYTES: usize = 255;
-/// The longest reason of a revocation, bytes.
 pub(crate) const REASON_MAX_BYTES: usize = 255;
 
-/// The longest name of an API key or an application, bytes.
+/// The maximum length of an API key name or application name.
 pub(crate) const NAME_MAX_BYTES: usize = 64;
 
-/// Checks a user id: 1 to 255 bytes, no control characters.
-///
-/// # Errors
-/// Says which rule is broken.
+/// Checks that a user ID is 1 to 255 bytes long and has no control characters.
 pub fn check_user_id(text: &str) -> Result<(), InvalidText> {
     check("user_id", text, USER_ID_MAX_BYTES)
 }
 
-/// Checks the reason of a revocation: 1 to 255 bytes, no control characters.
-///
-/// # Errors
-/// Says which rule is broken.
+/// Checks that a revocation reason is 1 to 255 bytes long and has no control characters.
 pub fn check_reason(text: &str) -> Result<(), InvalidText> {
     check("reason", text, REASON_MAX_BYTES)
 }
 
-/// Checks a user-chosen name, such as an API key's name: 1 to 64 bytes, with no control characters.
-/// `member` is the field name to use in the error.
-///
-/// # Errors
-/// The rule that the name violates.
+/// Checks that a user-chosen name is 1 to 64 bytes long and has no control characters. `field` is
+/// used in the error message.
 pub fn check_name(member: &str, text: &str) -> Result<(), InvalidText> {
     check(member, text, NAME_MAX_BYTES)
 }
 
-/// The longest issuer or audience, bytes.
+/// The maximum length of an issuer or audience.
 pub(crate) const ISSUER_MAX_BYTES: usize = 255;
 
-/// Checks an issuer: an http(s) URL without query and fragment (RFC 8414), of visible ASCII
-/// characters.
-///
-/// # Errors
-/// Says what is allowed.
+/// Checks that an issuer is an HTTP(S) URL of visible ASCII characters, with no query or fragment
+/// (RFC 8414).
 pub fn check_issuer(text: &str) -> Result<(), InvalidText> {
     let is_visible = text.len() <= ISSUER_MAX_BYTES && text.bytes().all(|b| b.is_ascii_graphic());
     let is_url = text

@@ -6,36 +6,35 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// A moment of cluster time: milliseconds since the Unix epoch.
+/// A point in cluster time, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub struct Timestamp(pub u64);
 
-/// The last moment that can be written, 9999-12-30T22:00:00.000Z. `jiff` keeps the rest of the year
-/// 9999 free for time zone offsets. Later moments are written as this one.
+/// The latest representable timestamp, 9999-12-30T22:00:00.000Z. `jiff` reserves the rest of that
+/// year for time zone offsets. Later timestamps are clamped to this value.
 const LAST_MS: u64 = 253_402_207_200_000;
 
 impl Timestamp {
-    /// Adds `ms` milliseconds, up to the last moment that can be written.
+    /// Adds `ms` milliseconds, saturating at the latest representable timestamp.
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms).min(LAST_MS))
     }
 
-    /// Milliseconds from `earlier` until this moment; 0 when `earlier` is later.
+    /// Returns the milliseconds elapsed since `earlier`, saturating at 0.
     #[must_use]
     pub fn ms_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Whole seconds since the epoch, rounded down, as in the claims of a JWT.
+    /// Returns whole seconds since the Unix epoch, as used in JWT claims.
     #[must_use]
     pub fn unix_seconds(self) -> u64 {
         self.0 / 1000
     }
 
-    /// Reads RFC 3339. Converts an offset to UTC and cuts fractions to milliseconds. `None` for any
-    /// other text. A time before 1970 becomes the epoch, because no moment in the state is older. A
-    /// time after the last moment that can be written becomes that moment.
+    /// Parses an RFC 3339 timestamp, converting it to UTC and truncating it to milliseconds.
+    /// Out-of-range times are clamped, which is safe because nothing in the state predates 1970.
     #[must_use]
     pub fn from_rfc3339(text: &str) -> Option<Self> {
         let ms = rfc3339::unix_ms(text.as_bytes())?;
@@ -67,27 +66,27 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// How many bits of a stamp hold its moment. Every moment that can be written fits.
+/// The number of bits that hold the time in a packed [`Stamp`]. Every representable timestamp fits.
 const TIMESTAMP_BITS: u32 = 48;
 
-/// Cluster time, and how often the leader had seen it set back when it stamped the entry.
+/// The cluster time of a log entry, plus the number of clock recoveries that the leader had
+/// applied.
 ///
-/// Cluster time goes backwards only when an operator sets it back. A leader may stamp an entry
-/// before it applies that change, and the entry may follow the change in the log. Such an entry
-/// carries the wrong time, and this count shows it to every node.
+/// Cluster time goes backward only in a clock recovery. A leader may stamp an entry before applying
+/// a recovery that precedes the entry in the log. Such an entry has the wrong time, and the count
+/// lets every node detect this.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stamp {
-    /// How often cluster time had been set back, as far as the leader had applied the log.
+    /// The number of times that cluster time had been set back.
     pub recoveries: u16,
-    /// Cluster time.
     pub at: Timestamp,
 }
 
 impl Stamp {
-    /// The stamp as one number: the count in the high bits, the moment in the low bits.
+    /// Packs the recovery count into the high bits and the timestamp into the low bits.
     #[must_use]
     pub fn to_bits(self) -> u64 {
-        // `plus_ms` caps the moment at the last one that can be written, so that it fits.
+        // `plus_ms` clamps the timestamp so that it fits.
         let at = self.at.plus_ms(0).0;
         (u64::from(self.recoveries) << TIMESTAMP_BITS) | at
     }

@@ -8,7 +8,7 @@ use crate::domain::{SealedSecret, Timestamp};
 use crate::tagged;
 use serde::{Deserialize, Serialize};
 
-/// The SHA-256 of the certificate of a CA, in DER.
+/// The SHA-256 hash of a CA's DER-encoded certificate.
 pub type CaFingerprint = [u8; 32];
 
 /// The validity period of a certificate. A bound is `None` if it cannot be parsed.
@@ -20,58 +20,55 @@ pub struct Validity {
     pub until: Option<Timestamp>,
 }
 
-/// One CA.
+/// A certificate authority.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ca {
-    /// Identifies it.
     pub fingerprint: CaFingerprint,
-    /// The common name in its certificate.
+    /// The certificate's common name.
     pub name: String,
-    /// Its self-signed certificate.
+    /// The self-signed certificate.
     pub pem: String,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// When its certificate expires.
     pub expires_at: Timestamp,
-    /// Its private key, in PKCS #8.
+    /// The private key, in PKCS #8 format.
     pub key: SealedSecret,
-    /// The id of the first cluster secret that has encrypted the key. A rewrap does not change it.
+    /// The ID of the cluster secret that first encrypted the key. A rewrap does not change it.
     pub first_secret_id: [u8; 8],
 }
 
 /// The CAs of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct CaRing {
-    /// The CA that issues the certificates of the nodes.
+    /// The CA that issues node certificates.
     pub signing: Ca,
-    /// The second CA, during a replacement.
+    /// Present only during a rotation.
     pub other: Option<OtherCa>,
 }
 
-/// The CA that does not sign.
+/// The incoming or outgoing CA during a rotation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OtherCa {
-    /// The CA.
     pub ca: Ca,
-    /// Whether it will sign. Otherwise it has signed before.
+    /// `true` for the incoming CA, and `false` for the outgoing one.
     pub is_next: bool,
-    /// Its certificate for the key of the signing CA.
+    /// The cross-signed certificate that this CA issued to the signing CA.
     pub issued_pem: String,
-    /// The certificate of the signing CA for its key.
+    /// The cross-signed certificate that the signing CA issued to this CA.
     pub received_pem: String,
 }
 
 tagged! {
-    /// A step in the life of the CAs. A fingerprint is that of the signing CA which the proposer saw.
+    /// A step in the CA lifecycle. Each fingerprint identifies the signing CA that the proposer
+    /// expects.
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub enum CaChange {
-        /// Makes the first CA.
+        /// Creates the first CA.
         1 => Create(Ca),
         /// Adds the next CA.
         2 => Add((CaFingerprint, OtherCa)),
-        /// Lets the next CA sign.
+        /// Makes the next CA the signing CA.
         3 => Activate(CaFingerprint),
-        /// Deletes the CA that has signed before.
+        /// Deletes the previous CA.
         4 => Retire(CaFingerprint),
         /// Deletes all CAs.
         5 => Reset(CaFingerprint),
@@ -79,7 +76,6 @@ tagged! {
 }
 
 impl CaRing {
-    /// A ring with one CA.
     #[must_use]
     pub fn new(signing: Ca) -> Self {
         Self {
@@ -88,20 +84,20 @@ impl CaRing {
         }
     }
 
-    /// The signing CA, then the other one.
+    /// Returns all CAs, starting with the signing CA.
     pub fn all(&self) -> impl Iterator<Item = &Ca> {
         std::iter::once(&self.signing).chain(self.other.iter().map(|other| &other.ca))
     }
 
-    /// The CA that clients should trust: the newest. They need no other at any step of a
-    /// replacement, so their file never keeps a retired CA.
+    /// Returns the newest CA, which is the only one that clients need to trust at any step of a
+    /// rotation. This keeps retired CAs out of their trust stores.
     #[must_use]
     pub fn trusted(&self) -> &Ca {
         let next = self.other.as_ref().filter(|other| other.is_next);
         next.map_or(&self.signing, |next| &next.ca)
     }
 
-    /// The ring with a next CA; `None` during a replacement.
+    /// Adds the next CA. Returns `None` if a rotation is already in progress.
     #[must_use]
     pub fn with_next(self, next: OtherCa) -> Option<Self> {
         (self.other.is_none() && next.is_next).then_some(Self {
@@ -110,7 +106,7 @@ impl CaRing {
         })
     }
 
-    /// The ring in which the next CA signs; `None` if there is no next CA.
+    /// Makes the next CA the signing CA. Returns `None` if there is no next CA.
     #[must_use]
     pub fn activated(self) -> Option<Self> {
         let next = self.other.filter(|other| other.is_next)?;
@@ -125,15 +121,15 @@ impl CaRing {
         })
     }
 
-    /// The ring without the previous CA; `None` if there is no previous CA.
+    /// Removes the previous CA. Returns `None` if there isn't one.
     #[must_use]
     pub fn retired(self) -> Option<Self> {
         let has_previous = self.other.is_some_and(|other| !other.is_next);
         has_previous.then(|| Self::new(self.signing))
     }
 
-    /// The CAs that survive a compromise: those whose key has only ever been encrypted with the new
-    /// cluster secret.
+    /// Returns the CAs that survive a compromise, which are those whose key has only ever been
+    /// encrypted with the new cluster secret.
     #[must_use]
     pub fn after_theft(&self, new_secret_id: [u8; 8]) -> Option<Self> {
         let is_safe =

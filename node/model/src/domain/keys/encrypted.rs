@@ -1,9 +1,9 @@
 //! Lists every kind of value in the state that is encrypted with the cluster secret.
 //!
-//! Encryption always requires an [`Owner`], so a new use needs a line in the list below. The
-//! compiler then enforces the rest: where the values are (`State::encrypted`), how one is replaced
-//! (`State::reseal`), and what is revoked after a compromise (`State::end_stolen`). Rewrap, backup,
-//! and restore iterate over the list and have no code for individual kinds.
+//! Encryption always requires an [`Owner`], so each new use must be added to the list below. The
+//! compiler then requires `State` to handle the new kind when listing values, resealing them, and
+//! revoking them after a compromise. Rewrap, backup, and restore iterate over the list and have no
+//! code for individual kinds.
 
 use crate::codec::ByteArray;
 use crate::domain::{TokenHash, WrappedSigningKey};
@@ -21,17 +21,16 @@ macro_rules! kinds {
             }
         }
 
-        /// What an encrypted value belongs to. The value cannot be decrypted for another owner.
+        /// The owner that an encrypted value is bound to. Decryption fails with any other owner.
         #[derive(Clone, PartialEq, Eq, Debug)]
         pub enum Owner {
             $( $(#[$doc])* $kind($owner), )+
         }
 
         impl EncryptedKind {
-            /// Every kind.
             pub const ALL: &[Self] = &[$( Self::$kind(()) ),+];
 
-            /// The name of the kind in the API.
+            /// Returns the kind's name in the API.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $( Self::$kind(()) => $name ),+ }
@@ -41,29 +40,28 @@ macro_rules! kinds {
 }
 
 kinds! {
-    /// The private part of a signing key. It belongs to a kid.
+    /// A private signing key, bound to its key ID.
     1 => SigningKey(String) "signing_keys",
-    /// The key under which an application has stored a session. It belongs to the hash of that key.
+    /// The key of a stored session, bound to its hash.
     2 => SessionKey(TokenHash) "session_keys",
-    /// The session token, API key or invitation in a response that is remembered for an
-    /// `Idempotency-Key`. It belongs to the scope and the body of the write.
+    /// The session token, API key, or invitation in the cached response to an idempotent write,
+    /// bound to the write's scope and body hashes.
     3 => ShownSecret(([u8; 32], [u8; 32])) "shown_secrets",
-    /// The private key of a CA. It belongs to the fingerprint of the CA.
+    /// A CA's private key, bound to the CA's fingerprint.
     4 => CaKey([u8; 32]) "ca_keys",
-    /// The secret that signs the messages of a webhook, or the values of its headers. It belongs to the name
-    /// of the webhook.
+    /// A webhook's signing secret or header values, bound to the webhook's name.
     5 => WebhookSecret(String) "webhook_secrets",
-    /// The key of a plain value. It belongs to the hash of that key.
+    /// A non-session key, bound to its hash.
     6 => PlainKey(TokenHash) "plain_keys",
 }
 
-/// Bytes that are encrypted under a cluster secret, for an [`Owner`] (AEAD).
+/// Data that is AEAD-encrypted with a cluster secret and bound to an [`Owner`].
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedSecret {
-    /// The id of the cluster secret that the key is derived from.
+    /// The ID of the cluster secret that the encryption key is derived from.
     #[serde(with = "ByteArray")]
     pub secret_id: [u8; 8],
-    /// Unique per seal.
+    /// Unique per encryption.
     #[serde(with = "ByteArray")]
     pub nonce: [u8; 12],
     /// The encrypted bytes, followed by the authentication tag.

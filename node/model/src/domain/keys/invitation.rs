@@ -4,10 +4,9 @@ use crate::domain::basic::ids::public_id;
 use crate::domain::{LogIndex, SecretHash, StoreUuid, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The prefix of every invitation's id.
 const INVITATION_ID_PREFIX: &str = "inv_";
 
-/// The public name of an invitation: 96 random bits, independent of its secret.
+/// The public identifier of an invitation: 96 random bits, unrelated to its secret.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct InvitationId(pub [u8; 12]);
 
@@ -23,25 +22,22 @@ pub struct Invitation {
     /// The log index of the entry that created this invitation. The state stores the invitation
     /// under this index.
     pub index: LogIndex,
-    /// Its public name.
     pub id: InvitationId,
-    /// The hash of the secret that a new node must show.
+    /// The hash of the secret that a new node must present.
     pub hash: SecretHash,
-    /// How many nodes may join with it.
+    /// The maximum number of nodes that can use the invitation.
     pub uses: u64,
-    /// The data directories of the nodes that have joined with it. Each of them may repeat its
-    /// request.
+    /// The data directories of the nodes that have used the invitation. These nodes may retry their
+    /// join request.
     pub used_by: Vec<StoreUuid>,
-    /// When it was created.
     pub created_at: Timestamp,
-    /// From when no new node may join with it.
     pub expires_at: Timestamp,
-    /// The name of the API key that created it.
+    /// The name of the API key that created the invitation.
     pub created_by: String,
 }
 
 impl Invitation {
-    /// Why the node with this data directory may not join at `now`; `None` if it may.
+    /// Returns the reason that the node with this data directory cannot join at `now`, if any.
     #[must_use]
     pub fn refusal(&self, store_uuid: StoreUuid, now: Timestamp) -> Option<InvitationRefusal> {
         if self.used_by.contains(&store_uuid) {
@@ -56,13 +52,11 @@ impl Invitation {
     }
 }
 
-/// Why a node may not join with an invitation.
+/// The reason that an invitation cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvitationRefusal {
-    /// The invitation has expired.
     #[error("the invitation has expired: create a new one with `curfew cluster invite`")]
     Expired,
-    /// The allowed number of nodes has joined with it.
     #[error("the invitation has been used: create a new one with `curfew cluster invite`")]
     Used,
 }

@@ -19,7 +19,7 @@ tagged! {
 }
 
 tagged! {
-    /// The header `typ` of a JWT.
+    /// The `typ` header of a JWT.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum JwtTyp {
         /// `at+jwt`: an access token (RFC 9068).
@@ -30,7 +30,7 @@ tagged! {
 }
 
 impl JwtTyp {
-    /// The value of the header.
+    /// Returns the header value.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -41,10 +41,9 @@ impl JwtTyp {
 }
 
 impl Alg {
-    /// Every algorithm.
     pub const ALL: [Self; 3] = [Self::Es256(()), Self::Rs256(()), Self::EdDsa(())];
 
-    /// Its name in JOSE.
+    /// Returns the JOSE algorithm name.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -54,7 +53,6 @@ impl Alg {
         }
     }
 
-    /// The algorithm of this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|alg| alg.name() == name)
@@ -62,28 +60,27 @@ impl Alg {
 }
 
 tagged! {
-    /// The state of a key in its life cycle.
+    /// A stage in a signing key's lifecycle.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum SigningKeyState {
         /// Published, but does not sign yet.
         1 => Next(()),
-        /// Signs.
+        /// Signs new JWTs.
         2 => Signing(()),
         /// Only verifies JWTs that it has signed.
         3 => Verifying(()),
         /// Neither signs nor verifies.
         4 => Retired(()),
-        /// Withdrawn in an emergency: its JWTs are refused.
+        /// Withdrawn in an emergency. JWTs signed with it are rejected.
         5 => Withdrawn(()),
-        /// Not published, because every JWT that it signed has expired. It still verifies expired
-        /// JWTs that are to be exchanged.
+        /// No longer published, because every JWT that it signed has expired. It still verifies
+        /// expired JWTs that are exchanged for new ones.
         6 => Unpublished(()),
     }
 }
 
 impl SigningKeyState {
-    /// The name in the API and the CLI. Callers see no difference between published and unpublished
-    /// keys that only verify.
+    /// Returns the name used in the API and CLI, which report unpublished keys as `verifying`.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -99,8 +96,8 @@ impl SigningKeyState {
 /// A private key, encrypted under the cluster secret (AEAD).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrappedSigningKey {
-    /// The id of the cluster secret that encrypts it. The id is derived from the secret and
-    /// contains no part of it.
+    /// The ID of the cluster secret used for encryption. The ID is derived from the secret but
+    /// doesn't reveal it.
     pub secret_id: [u8; 8],
     /// Unique per encryption.
     pub nonce: [u8; 12],
@@ -109,7 +106,7 @@ pub struct WrappedSigningKey {
 }
 
 impl WrappedSigningKey {
-    /// The value that replaces a private key when it is deleted.
+    /// Returns the placeholder that replaces a deleted private key.
     #[must_use]
     pub fn deleted(&self) -> Self {
         Self {
@@ -126,38 +123,31 @@ impl std::fmt::Debug for WrappedSigningKey {
     }
 }
 
-/// One key of the keyring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SigningKeyRecord {
     /// RFC 7638 thumbprint, base64url.
     pub kid: String,
-    /// Its algorithm. A key has only one.
     pub alg: Alg,
-    /// Its state.
     pub state: SigningKeyState,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// When it started to sign.
     pub signs_from: Option<Timestamp>,
-    /// When it stopped signing.
     pub signed_until: Option<Timestamp>,
-    /// From when its last JWT has expired for every verifier. The key need not be published after
-    /// that. Set when it stops signing.
+    /// When the key can be unpublished, because its last JWT has expired for every verifier. Set
+    /// when the key stops signing.
     pub unpublished_at: Option<Timestamp>,
-    /// From when its last JWT cannot be exchanged any more. The key has no use after that. Set when
-    /// it stops signing.
+    /// When the key can be retired, because its last JWT can no longer be exchanged. Set when the
+    /// key stops signing.
     pub retires_at: Option<Timestamp>,
-    /// The longest lifetime of a JWT that it signed, seconds.
+    /// The longest lifetime of any JWT signed with this key.
     pub max_jwt_ttl_seconds: u64,
     /// The public key. ES256: the uncompressed point (65 bytes: 4, x, y). EdDSA: the 32 bytes of
     /// the key. RS256: `RSAPublicKey` in DER.
     pub public: Vec<u8>,
-    /// The encrypted private key.
     pub wrapped: WrappedSigningKey,
 }
 
 impl SigningKeyRecord {
-    /// Whether the key signs now, or will sign next. Only these keys need their private part.
+    /// Returns whether this is the current or next signing key. Only those two need a private key.
     #[must_use]
     pub fn signs_or_will(&self) -> bool {
         matches!(
@@ -170,15 +160,14 @@ impl SigningKeyRecord {
 /// All signing keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Keyring {
-    /// Counts the changes. A command names the generation that it was made for, and is refused if
-    /// the keyring has changed since.
+    /// Increases with each change. Commands specify the generation that they expect and are
+    /// rejected on a mismatch.
     pub generation: u64,
-    /// The keys, the oldest first.
+    /// Ordered from oldest to newest.
     pub keys: Vec<SigningKeyRecord>,
 }
 
 impl Keyring {
-    /// The key that signs.
     #[must_use]
     pub fn signing(&self) -> Option<&SigningKeyRecord> {
         self.keys
@@ -186,7 +175,6 @@ impl Keyring {
             .find(|key| matches!(key.state, SigningKeyState::Signing(())))
     }
 
-    /// The key that will sign next.
     #[must_use]
     pub fn next(&self) -> Option<&SigningKeyRecord> {
         self.keys
@@ -194,14 +182,13 @@ impl Keyring {
             .find(|key| matches!(key.state, SigningKeyState::Next(())))
     }
 
-    /// The key of this kid.
     #[must_use]
     pub fn get(&self, kid: &str) -> Option<&SigningKeyRecord> {
         self.keys.iter().find(|key| key.kid == kid)
     }
 
-    /// Whether the key with this id still verifies JWTs. Also `true` if it verifies only expired
-    /// JWTs that may still be exchanged.
+    /// Returns whether the key with this ID can still verify JWTs, including expired JWTs that may
+    /// be exchanged.
     #[must_use]
     pub fn verifies(&self, kid: &str) -> bool {
         self.get(kid).is_some_and(|key| {
@@ -212,7 +199,7 @@ impl Keyring {
         })
     }
 
-    /// The longest lifetime of a JWT that may not have expired yet, seconds.
+    /// Returns the longest lifetime of any JWT that may still be unexpired.
     #[must_use]
     pub fn longest_life_seconds(&self) -> u64 {
         self.published()
@@ -221,8 +208,8 @@ impl Keyring {
             .unwrap_or(0)
     }
 
-    /// The longest lifetime of a JWT that a key still verifies, seconds. This includes expired JWTs
-    /// that may still be exchanged.
+    /// Returns the longest lifetime of any JWT that can still be verified, including expired JWTs
+    /// that may be exchanged.
     #[must_use]
     pub fn longest_verified_life_seconds(&self) -> u64 {
         let exchanged = self
@@ -236,7 +223,7 @@ impl Keyring {
             .unwrap_or(0)
     }
 
-    /// The keys that are published: next, signing and verifying.
+    /// Returns the keys in the `Next`, `Signing`, and `Verifying` states.
     pub fn published(&self) -> impl Iterator<Item = &SigningKeyRecord> {
         self.keys.iter().filter(|key| {
             matches!(

@@ -1,46 +1,41 @@
-//! The policy in force, and wider bounds of earlier policies that a node or a verifier may still
-//! rely on.
+//! The active policy, plus any looser bounds from previous policies that nodes or verifiers may
+//! still be using.
 
 use crate::domain::{Policy, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// How many bounds of earlier policies are kept. If there are more, the two that end first are
-/// merged: the wider of each value, and the later end.
+/// The maximum number of bounds retained from previous policies. Beyond this, the two that expire
+/// first are merged by taking the maximum of each field.
 pub(crate) const LINGERING_MAX: usize = 16;
-/// Milliseconds that are added to each wait for promises under an earlier policy: for entries and
-/// responses in transit.
+/// A safety margin added to each retention period, to cover entries and responses in transit.
 const SLACK_MS: u64 = 10_000;
 
-/// The policy in the replicated state, with its version and the bounds of earlier policies that
-/// still count.
+/// The current policy, with its version and the bounds from previous policies that still apply.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PolicyInForce {
-    /// Counts the changes, starting at 1.
+    /// Starts at 1 and increases with each change.
     pub version: u64,
-    /// From when this policy is in force.
+    /// When this policy took effect.
     pub since: Timestamp,
-    /// The settings.
     pub policy: Arc<Policy>,
-    /// Wider bounds of earlier policies that a node or a verifier may still rely on.
     pub lingering: Vec<Lingering>,
 }
 
-/// A bound of an earlier policy. It counts until everything that was promised under it has expired.
+/// A bound from a previous policy. It applies until all leases and JWTs issued under that policy
+/// have expired.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Lingering {
-    /// Until when it counts, by cluster time.
+    /// When the bound expires, in cluster time.
     pub until: Timestamp,
-    /// The tolerance on `exp` that a verifier may still grant, seconds; 0 if this entry is not
-    /// about the leeway.
+    /// The leeway on `exp` that a verifier may still allow, or 0 if the leeway was not lowered.
     pub leeway_seconds: u64,
-    /// How old the state behind a decision of a node or verifier may still be, milliseconds; 0 if
-    /// this entry is not about staleness.
+    /// The staleness that a node or verifier may still allow, or 0 if that limit was not lowered.
     pub max_staleness_ms: u64,
 }
 
 impl Default for PolicyInForce {
-    /// The policy before a cluster has formed: version 0.
+    /// Returns version 0, which applies until the cluster has formed.
     fn default() -> Self {
         Self {
             version: 0,
@@ -50,7 +45,7 @@ impl Default for PolicyInForce {
 }
 
 impl PolicyInForce {
-    /// The policy that a cluster is formed with.
+    /// Creates the policy of a newly formed cluster.
     #[must_use]
     pub fn first(policy: Policy, since: Timestamp) -> Self {
         Self {
@@ -61,12 +56,12 @@ impl PolicyInForce {
         }
     }
 
-    /// Replaces this policy by the next one, from `at` on. Where the next one is narrower, the old
-    /// bound still counts for a while:
+    /// Returns the next version, in which `policy` takes effect at `now`. If the new policy lowers
+    /// a bound, the old bound still applies for a while:
     ///
-    /// - A lease that was gained under a wider `max_staleness` lasts at most that long (G3).
-    /// - A verifier may grant the wider leeway to an earlier JWT until that JWT has expired. No JWT
-    ///   that is valid at `at` has a longer lifetime than `longest_jwt_seconds`.
+    /// - A lease acquired under a larger `max_staleness` can last up to that long (G3).
+    /// - A verifier may apply the larger leeway to an existing JWT until the JWT expires.
+    ///   `longest_jwt_seconds` is the longest lifetime of any JWT that is valid at `now`.
     #[must_use]
     pub fn replaced_by(&self, policy: Policy, at: Timestamp, longest_jwt_seconds: u64) -> Self {
         let old = &self.policy;
@@ -104,14 +99,15 @@ impl PolicyInForce {
         }
     }
 
-    /// The largest `max_staleness`, in milliseconds, that a node or verifier may apply at `now`.
+    /// Returns the largest `max_staleness` that a node or verifier may be using at `now`.
     #[must_use]
     pub fn max_staleness_ms(&self, now: Timestamp) -> u64 {
         self.lingering_staleness_ms(now)
             .max(self.policy.max_staleness_ms)
     }
 
-    /// The same for earlier policies only; 0 if none of them counts.
+    /// Returns the largest `max_staleness` of any previous policy that still applies, or 0 if there
+    /// is none.
     #[must_use]
     pub fn lingering_staleness_ms(&self, now: Timestamp) -> u64 {
         self.lingering_at(now)
@@ -120,7 +116,7 @@ impl PolicyInForce {
             .unwrap_or(0)
     }
 
-    /// The largest leeway, in seconds, that a verifier may grant a JWT at `now`.
+    /// Returns the largest leeway that a verifier may be using at `now`.
     #[must_use]
     pub fn leeway_seconds(&self, now: Timestamp) -> u64 {
         self.lingering_at(now)
@@ -128,9 +124,9 @@ impl PolicyInForce {
             .fold(self.policy.leeway_seconds, u64::max)
     }
 
-    /// How long, in milliseconds, nodes and verifiers must retain a revocation made at `now`: until
-    /// no verifier can accept a JWT that it covers. `longest_jwt_seconds` is the longest lifetime
-    /// of a JWT that may be valid at `now`.
+    /// Returns how long a revocation made at `now` must be retained, which is until no verifier can
+    /// accept a JWT that it covers. `longest_jwt_seconds` is the longest lifetime of any JWT that
+    /// may be valid at `now`.
     #[must_use]
     pub fn retention_ms(&self, now: Timestamp, longest_jwt_seconds: u64) -> u64 {
         retention_ms(
@@ -153,13 +149,13 @@ fn retention_ms(longest_jwt_seconds: u64, leeway_seconds: u64, max_staleness_ms:
         .saturating_add(SLACK_MS)
 }
 
-/// Drops each bound that another one covers. If too many are left, merges those that end first.
-/// Merging never makes a bound narrower.
+/// Removes redundant bounds. If too many remain, merges the ones that expire first. Merging never
+/// tightens a bound.
 fn bounded(mut lingering: Vec<Lingering>) -> Vec<Lingering> {
     lingering.sort_unstable_by_key(|it| (it.until, it.leeway_seconds, it.max_staleness_ms));
     let mut kept: Vec<Lingering> = Vec::new();
-    // Start with the bound that ends last: only a bound with a later end can cover one with an
-    // earlier end.
+    // Iterate in reverse order of expiry, because a bound can only be covered by one that lasts at
+    // least as long.
     for it in lingering.into_iter().rev() {
         if !kept.iter().any(|later| later.covers(&it)) {
             kept.push(it);
@@ -252,12 +248,12 @@ mod tests {
     }
 
     proptest! {
-        /// For any sequence of policies: the cluster counts a bound for as long as a lease or a JWT
-        /// can rely on it.
+        /// For any sequence of policy changes, a bound stays in effect as long as a lease or JWT
+        /// can depend on it.
         #[test]
         fn no_bound_is_dropped_while_relied_on(changes in changes(), asked_ms in 0u64..8_000_000) {
             let mut in_force = PolicyInForce::first(policy(300, 5, 2_000), Timestamp(0));
-            // Each policy with the time span in which it was in force.
+            // Each policy, with the period during which it was active.
             let mut history = vec![(in_force.policy.clone(), Timestamp(0), Timestamp(u64::MAX))];
             let mut longest = 300;
             for change in changes {
@@ -278,7 +274,7 @@ mod tests {
                 if ended + policy.max_staleness_ms > asked_ms {
                     prop_assert!(in_force.max_staleness_ms(now) >= policy.max_staleness_ms);
                 }
-                // When the last JWT that was made under this policy stops being accepted.
+                // The time at which the last JWT issued under this policy stops being accepted.
                 let accepted_until = ended + 1000 * (policy.jwt_ttl_seconds + policy.leeway_seconds);
                 if accepted_until > asked_ms {
                     prop_assert!(in_force.leeway_seconds(now) >= policy.leeway_seconds);

@@ -2,27 +2,27 @@
 
 use crate::domain::{Policy, Timestamp};
 
-/// Lifetimes below this are exact, milliseconds.
+/// Lifetimes below this threshold get no margin.
 const EXACT_BELOW_MS: u64 = 60_000;
-/// A longer lifetime is stored with this part added, so that most renewals need no log entry.
+/// Long lifetimes are extended by a margin of one tenth, so that most renewals need no log entry.
 const MARGIN_PART: u64 = 10;
-/// How far the clocks of two nodes may differ when they compare an expiry, milliseconds.
+/// The clock skew between nodes to tolerate when comparing expiry times.
 const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
-/// The lifetime of a session under a key of the application.
+/// The lifetime of a stored session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StoredLifetime {
-    /// What the application asked for, limited by the policy, milliseconds.
+    /// The lifetime that the application requested, capped by the policy.
     pub asked_ms: u64,
-    /// After how many milliseconds the session expires without a renewal.
+    /// The actual lifetime, including the margin.
     pub stored_ms: u64,
-    /// Whether the application has asked for more than the policy allows.
+    /// Whether the application requested more than the policy allows.
     pub is_cut: bool,
 }
 
 impl StoredLifetime {
-    /// The lifetime of a session under a policy. `asked_ms` is `None` if the application names none.
-    /// The margin gets only what the limit of the policy leaves.
+    /// Computes a session's lifetime, using the policy's default if `requested_ms` is `None`. The
+    /// margin shrinks as needed to stay within the policy's limit.
     #[must_use]
     pub fn new(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
         let (_, max_ms) = limits(policy, has_user);
@@ -35,8 +35,8 @@ impl StoredLifetime {
         }
     }
 
-    /// Shortens the lifetime so that the whole margin fits into the limit. Below level 21, every
-    /// lifetime is made like this (G9).
+    /// Shortens the lifetime so that the full margin fits within the policy's limit. Below level
+    /// 21, all lifetimes are computed this way (G9).
     pub fn with_whole_margin(policy: &Policy, asked_ms: Option<u64>, has_user: bool) -> Self {
         let (default_ms, max_ms) = limits(policy, has_user);
         match asked_ms.unwrap_or(default_ms) {
@@ -51,7 +51,7 @@ impl StoredLifetime {
         }
     }
 
-    /// The setting of the policy that limits a lifetime.
+    /// Returns the name of the policy setting that caps the lifetime.
     #[must_use]
     pub fn limit_setting(has_user: bool) -> &'static str {
         if has_user {
@@ -80,7 +80,8 @@ impl StoredLifetime {
         }
     }
 
-    /// Whether a session with this expiry needs no renewal at `now`.
+    /// Returns whether `expires_at` already provides this lifetime, so that the renewal can be
+    /// skipped.
     #[must_use]
     pub fn is_kept_by(self, expires_at: Timestamp, now: Timestamp) -> bool {
         self.stored_ms > self.asked_ms
@@ -88,8 +89,7 @@ impl StoredLifetime {
             && expires_at <= now.plus_ms(self.stored_ms.saturating_add(CLOCK_TOLERANCE_MS))
     }
 
-    /// How long a session with this expiry lives at `now` by the count of the application,
-    /// milliseconds.
+    /// Returns the remaining lifetime as the application sees it, excluding the margin.
     #[must_use]
     pub fn left_ms(self, expires_at: Timestamp, now: Timestamp) -> u64 {
         expires_at
@@ -98,7 +98,7 @@ impl StoredLifetime {
     }
 }
 
-/// The default lifetime and the longest one, milliseconds.
+/// Returns the default and maximum lifetimes in milliseconds.
 fn limits(policy: &Policy, has_user: bool) -> (u64, u64) {
     if has_user {
         (policy.session_ttl_ms, policy.session_ttl_max_ms)
@@ -113,8 +113,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// No session ends before the time that its application asked for, and most renewals need no
-        /// entry.
+        /// A session never expires earlier than requested, and most renewals need no log entry.
         #[test]
         fn session_lives_as_long_as_asked(asked_ms in 1u64..40 * 86_400_000, has_user: bool, later_ms: u64) {
             let policy = Policy::default();

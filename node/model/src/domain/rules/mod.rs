@@ -1,4 +1,4 @@
-//! The policy, its settings, and the lifetimes that follow from it.
+//! The policy, its settings, and the lifetimes derived from it.
 
 pub(crate) mod in_force;
 pub(crate) mod key_lifetime;

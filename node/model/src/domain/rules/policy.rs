@@ -17,9 +17,9 @@ pub enum Preset {
     /// 30 days, with no idle timeout.
     #[default]
     Aal1,
-    /// 24 hours, idle after one hour.
+    /// 24 hours, with an idle timeout of one hour.
     Aal2,
-    /// 12 hours, idle after 15 minutes.
+    /// 12 hours, with an idle timeout of 15 minutes.
     Aal3,
 }
 
@@ -27,7 +27,6 @@ tagged! {
     /// Whether an expired JWT may be exchanged for a fresh one.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum RefreshByExpiredJwt {
-        /// Never.
         1 => Off(()),
         /// For this many milliseconds after it expires. If `None`, for the length of the session's
         /// idle timeout, or for one hour if the session has none.
@@ -38,64 +37,55 @@ tagged! {
 }
 
 tagged! {
-    /// What happens when a user starts more sessions than allowed.
+    /// The action to take when a user exceeds the session limit.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum LimitMode {
-        /// The user's oldest session ends.
         1 => EvictOldest(()),
-        /// The new session is refused.
         2 => Refuse(()),
     }
 }
 
-/// How many active sessions one user may have.
+/// The limit on active sessions per user.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct SessionLimit {
-    /// The limit.
     pub max: u64,
-    /// What happens when it is reached.
     pub mode: LimitMode,
 }
 
 /// The settings that all nodes share. They are part of the replicated state.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Policy {
-    /// Absolute lifetime of a session if its start request names none, milliseconds.
+    /// The default absolute lifetime of a session.
     pub session_ttl_ms: u64,
-    /// The longest absolute lifetime that a request may ask for, milliseconds.
+    /// The maximum absolute lifetime that can be requested.
     pub session_ttl_max_ms: u64,
-    /// The default idle timeout in milliseconds.
     pub idle_timeout_ms: Option<u64>,
     /// The maximum idle timeout that can be requested, in milliseconds. `None` means no limit.
     pub idle_timeout_max_ms: Option<u64>,
-    /// Lifetime of a JWT, seconds.
     pub jwt_ttl_seconds: u64,
     /// The tolerance on `exp` and `iat`, in seconds.
     pub leeway_seconds: u64,
-    /// How old the state behind a `local` decision may be, milliseconds.
+    /// The maximum age of the state that a `local` check may use.
     pub max_staleness_ms: u64,
-    /// Whether an expired JWT may be exchanged for a fresh one.
     pub refresh_by_expired_jwt: RefreshByExpiredJwt,
     /// Whether a session gets a new token when a factor is added to it.
     pub rotate_on_reauthentication: bool,
-    /// How long the record of an ended session is kept, milliseconds. Until then a node can say how
-    /// the session ended.
+    /// How long an ended session's record is retained, so that nodes can report why it ended.
     pub tombstone_retention_ms: u64,
-    /// The most sessions in the state, including the ended ones that are still kept.
+    /// The maximum number of sessions, including ended sessions that are still retained.
     pub sessions_max: u64,
-    /// The most active sessions of one user; `None`: no limit per user.
     pub sessions_per_user: Option<SessionLimit>,
-    /// Which factors reach which assurance level.
+    /// Maps combinations of factors to assurance levels.
     pub acr: AcrTable,
-    /// How long a key is published before it signs, milliseconds.
+    /// How long a key is published before it starts signing.
     pub key_lead_ms: u64,
-    /// How long a key signs before the next one takes its place, milliseconds.
+    /// How long a signing key is used before it is rotated.
     pub key_rotation_ms: u64,
     /// The signature algorithm of new keys.
     pub jwt_alg: Alg,
-    /// How long the result of a write with an `Idempotency-Key` is kept, milliseconds.
+    /// How long the result of an idempotent write is retained.
     pub idempotency_retention_ms: u64,
-    /// The most bytes of data that an application may store with a session: its attributes and claims.
+    /// The maximum size of a session's data, and of its attributes and claims combined.
     #[serde(with = "SinceOr::<15, SESSION_DATA_MAX_BYTES>")]
     pub session_data_max_bytes: u64,
     /// The maximum lifetime of an anonymous session, in milliseconds.
@@ -110,17 +100,16 @@ pub struct Policy {
     pub data_total_max_bytes: u64,
 }
 
-/// The value of `session_data_max_bytes` in policies that were stored without it.
+/// The default for policies stored before `session_data_max_bytes` existed.
 const SESSION_DATA_MAX_BYTES: u64 = 64 * 1024;
-/// The same for `visitor_ttl_ms`.
+/// The default for policies stored before `visitor_ttl_ms` existed.
 const VISITOR_TTL_MS: u64 = 14 * DAY_MS;
-/// The same for `visitors_max`.
+/// The default for policies stored before `visitors_max` existed.
 const VISITORS_MAX: u64 = 1_000_000;
-/// The same for `data_total_max_bytes`.
+/// The default for policies stored before `data_total_max_bytes` existed.
 const DATA_TOTAL_MAX_BYTES: u64 = 1 << 30;
 
 impl Policy {
-    /// The policy of a preset.
     #[must_use]
     pub fn preset(preset: Preset) -> Self {
         let (session_ttl_ms, idle_timeout_ms) = match preset {
@@ -153,7 +142,7 @@ impl Policy {
         }
     }
 
-    /// How long after its expiry a JWT may still be exchanged, milliseconds; `None`: as long as the
+    /// Returns how long an expired JWT can still be exchanged. `None` means for as long as the
     /// session is active.
     #[must_use]
     pub fn exchange_window_ms(&self, idle_timeout_ms: Option<u64>) -> Option<u64> {
@@ -164,9 +153,9 @@ impl Policy {
         }
     }
 
-    /// The longest time, in milliseconds, for which any session's expired JWT may be exchanged. A
-    /// key is retained for this long after its last JWT expires. If neither the policy nor an idle
-    /// timeout limit bounds the exchange, this is the maximum session lifetime.
+    /// Returns the longest exchange window of any session. A key is retained for this long after
+    /// its last JWT expires. If neither the policy nor an idle timeout limit bounds the window,
+    /// this is the maximum session lifetime.
     #[must_use]
     pub fn exchange_window_max_ms(&self) -> u64 {
         match self.refresh_by_expired_jwt {
@@ -187,15 +176,15 @@ impl Default for Policy {
     }
 }
 
-/// An authentication context class, from the weakest to the strongest.
+/// An authentication context class, ordered from weakest to strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Acr {
-    /// Reached by any factor, and by a session without factors.
+    /// The baseline level, which every session satisfies.
     Aal1,
     /// Two factors of different kinds.
     Aal2,
-    /// Two factors, one of them hardware that resists phishing.
+    /// Two factors, including a phishing-resistant hardware authenticator.
     Aal3,
 }
 
@@ -209,19 +198,17 @@ impl fmt::Display for Acr {
     }
 }
 
-/// Which sets of methods (RFC 8176) reach which level. A session reaches a level when it has all
-/// methods of one of its sets.
+/// The sets of authentication methods (RFC 8176) that satisfy each assurance level. A session needs
+/// all of the methods in at least one set.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AcrTable {
-    /// The sets that reach `aal2`.
     pub aal2: Vec<Vec<String>>,
-    /// The sets that reach `aal3`.
     pub aal3: Vec<Vec<String>>,
 }
 
 impl AcrTable {
-    /// The level that these factors reach.
+    /// Returns the highest level that the factors satisfy.
     #[must_use]
     pub fn level(&self, factors: &[Factor]) -> Acr {
         let has = |set: &Vec<String>| {

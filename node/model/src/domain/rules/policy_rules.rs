@@ -4,38 +4,37 @@ use super::settings::{JWT_TTL_MAX_SECONDS, TEN_YEARS_SECONDS};
 use crate::domain::{AcrTable, Policy, Preset, RefreshByExpiredJwt, SETTINGS};
 use std::ops::RangeInclusive;
 
-/// The most sets of methods per assurance level.
+/// The maximum number of method sets per assurance level.
 pub const ACR_SETS_MAX: usize = 32;
-/// The most methods per set.
+/// The maximum number of methods per set.
 pub(crate) const ACR_METHODS_MAX: usize = 8;
-/// The longest name of an authentication method, characters.
+/// The maximum length of an authentication method name.
 pub const METHOD_MAX_CHARS: usize = 64;
 
 const AAL3_TTL_MAX_SECONDS: u64 = 12 * 3_600;
 const AAL3_IDLE_MAX_SECONDS: u64 = 15 * 60;
 
-/// A rule that a policy breaks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BrokenRule {
-    /// The setting, by its name in `[policy]`.
+    /// The setting's name in `[policy]`.
     pub setting: &'static str,
-    /// What is wrong with the setting, and what is allowed.
+    /// Describes the problem and the allowed values.
     pub message: String,
 }
 
-/// The settings of a node that limit what a policy may say.
+/// The node timing settings that constrain the policy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NodeTiming {
     /// How often a node renews its lease (`raft.refresh_interval_ms`).
     pub refresh_interval_ms: u64,
-    /// How often each stream of the feed sends a heartbeat (`feed.heartbeat_ms`).
+    /// How often each feed stream sends a heartbeat (`feed.heartbeat_ms`).
     pub feed_heartbeat_ms: u64,
-    /// The longest time that a change of leader may take (2 x `raft.election_max_ms` + 100).
+    /// The maximum duration of a leader election (2 x `raft.election_max_ms` + 100).
     pub leader_change_ms: u64,
 }
 
 impl NodeTiming {
-    /// The least `max_staleness` under which verifiers stay fresh during a change of leader, milliseconds.
+    /// Returns the smallest `max_staleness` that keeps verifiers fresh during a leader election.
     #[must_use]
     pub fn staleness_needed_ms(&self) -> u64 {
         self.refresh_interval_ms
@@ -45,8 +44,8 @@ impl NodeTiming {
 }
 
 impl Policy {
-    /// Every rule that this policy breaks; empty if the policy can be used. `preset` is the preset
-    /// that the operator named.
+    /// Validates the policy and returns all violations. `preset` is the preset that the operator
+    /// selected, if any.
     #[must_use]
     pub fn broken_rules(&self, preset: Option<Preset>, timing: &NodeTiming) -> Vec<BrokenRule> {
         let mut rules = Rules {
@@ -235,7 +234,6 @@ impl Rules<'_> {
     }
 }
 
-/// Whether this text may name an authentication method.
 #[must_use]
 pub fn is_method(text: &str) -> bool {
     (1..=METHOD_MAX_CHARS).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())

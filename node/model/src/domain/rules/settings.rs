@@ -11,56 +11,50 @@
 //!    records.
 //! 2. Add a line to [`SETTINGS`]. If the setting is not a number, also extend `NamedSettings` in
 //!    `http/src/routes/admin/policy/settings.rs`. Rules that compare settings are in
-//!    `model/src/domain/rules/policy_rules.rs`.
+//!    `model/src/domain/rules/validation.rs`.
 //! 3. Describe it in `configs/reference.toml`.
 
 use crate::domain::{LimitMode, Policy, SessionLimit};
 use std::ops::RangeInclusive;
 
-/// The longest lifetime of a JWT that a policy may allow, seconds.
+/// The maximum JWT lifetime that a policy can specify.
 pub(crate) const JWT_TTL_MAX_SECONDS: u64 = 3_600;
 pub(crate) const DAY_SECONDS: u64 = 86_400;
 pub(crate) const TEN_YEARS_SECONDS: u64 = 10 * 365 * DAY_SECONDS;
 
-/// A setting of the policy.
+/// Describes a policy setting.
 pub struct Setting {
-    /// Its name in `[policy]`, in the API and in the CLI.
+    /// The name used in `[policy]`, the API, and the CLI.
     pub name: &'static str,
-    /// What it does, in one sentence.
+    /// A one-sentence description.
     pub help: &'static str,
-    /// How to read and change it, if it is a number.
+    /// Present if the setting is numeric.
     pub number: Option<NumberSetting>,
 }
 
-/// What is special about a setting that is a number.
+/// The unit, range, and accessors of a numeric setting.
 pub struct NumberSetting {
-    /// What it counts.
     pub unit: SettingUnit,
     /// The allowed values. Some rules also compare settings with each other.
     pub range: RangeInclusive<u64>,
-    /// Whether the setting can be absent: `null` in JSON.
+    /// Whether the setting can be `null`.
     pub can_be_absent: bool,
-    /// Reads it from a policy, in its unit.
+    /// Reads the value from a policy, converted to `unit`.
     pub of: fn(&Policy) -> Option<u64>,
-    /// Writes it into a policy.
     pub put: fn(&mut Policy, Option<u64>),
 }
 
-/// What a number counts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SettingUnit {
-    /// Seconds. The policy stores most of these times in milliseconds.
+    /// The policy stores most of these settings in milliseconds.
     Seconds,
-    /// Milliseconds.
     Milliseconds,
-    /// Sessions.
     Sessions,
-    /// Bytes.
     Bytes,
 }
 
 impl SettingUnit {
-    /// The unit's name in messages.
+    /// Returns the unit's name for use in messages.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -72,10 +66,10 @@ impl SettingUnit {
     }
 }
 
-/// Only the type limits the value. Other rules bound the setting.
+/// The range for settings that are limited only by other validation rules.
 const ANY: RangeInclusive<u64> = 0..=u64::MAX;
 
-/// Describes a number that the policy stores in the same unit, or multiplied by a factor.
+/// Defines a numeric setting. The optional factor converts it to the unit of the policy field.
 macro_rules! number {
     ($name:literal, $member:ident $(* $factor:literal)?, $unit:ident, $range:expr, $help:literal) => {
         Setting {
@@ -96,7 +90,7 @@ macro_rules! number {
     };
 }
 
-/// Describes a time that the policy stores in milliseconds, and that can be absent.
+/// Defines an optional duration in seconds, which the policy stores in milliseconds.
 macro_rules! seconds_or_none {
     ($name:literal, $member:ident, $help:literal) => {
         Setting {
@@ -124,7 +118,7 @@ const fn other(name: &'static str, help: &'static str) -> Setting {
 }
 
 /// All settings, in the order in which the API shows them.
-#[rustfmt::skip] // One line for each setting is easier to compare.
+#[rustfmt::skip] // One setting per line is easier to scan.
 pub static SETTINGS: &[Setting] = &[
     number!("session_ttl_seconds", session_ttl_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Default session lifetime"),
     number!("session_ttl_max_seconds", session_ttl_max_ms * 1000, Seconds, 60..=TEN_YEARS_SECONDS, "Maximum lifetime that can be requested for a session"),
@@ -163,7 +157,6 @@ pub static SETTINGS: &[Setting] = &[
     other("acr", "The combinations of factors that satisfy each assurance level"),
 ];
 
-/// The values of `audit_retention_seconds`.
 pub const AUDIT_RETENTION_SECONDS: RangeInclusive<u64> = 1..=TEN_YEARS_SECONDS;
 
 /// The settings that the cluster stores alongside the policy. They are changed in the same way.
@@ -181,14 +174,13 @@ pub static SETTINGS_BESIDE: &[Setting] = &[
             unit: SettingUnit::Seconds,
             range: AUDIT_RETENTION_SECONDS,
             can_be_absent: true,
-            // The policy itself does not have the value.
+            // This value is not stored in `Policy`.
             of: |_| None,
             put: |_, _| {},
         }),
     },
 ];
 
-/// The setting with this name.
 #[must_use]
 pub fn setting(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name == name)

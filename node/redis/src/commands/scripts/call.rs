@@ -6,13 +6,13 @@ use crate::error::{CommandError, CommandResult};
 
 pub(super) struct ScriptCall<'a> {
     pub(super) call: CommandCall<'a>,
-    /// At least one.
+    /// Never empty.
     pub(super) keys: Vec<&'a [u8]>,
     arguments: Vec<&'a [u8]>,
 }
 
 impl<'a> ScriptCall<'a> {
-    /// Reads `EVAL script count key .. argument ..`.
+    /// Parses `EVAL script count key .. argument ..`.
     pub(super) fn read(call: CommandCall<'a>) -> CommandResult<Self> {
         let count = integer(call.words.get(2).unwrap_or_default())?;
         let mut keys: Vec<_> = call.words.from(3).collect();
@@ -30,7 +30,7 @@ impl<'a> ScriptCall<'a> {
         self.arguments.get(at).copied().ok_or(CommandError::SYNTAX)
     }
 
-    /// The lifetime in an argument, milliseconds.
+    /// Parses an argument as a positive lifetime.
     pub(super) fn lifetime_ms(&self, at: usize, unit: TimeUnit) -> CommandResult<u64> {
         let now = self.call.now();
         let ms = unit.read(self.argument(at)?, now, "eval")?.ms_from(now);

@@ -8,7 +8,7 @@ use crate::error::CommandResult;
 use crate::reply::Reply;
 use curfew_service::stored::{Condition, Lifetime, StoredSessions, StoredValue};
 
-/// How a script says whether it has done its work.
+/// How a script reports success or failure.
 #[derive(Clone, Copy)]
 pub(super) enum Says {
     /// The number of keys, or 0.
@@ -17,13 +17,13 @@ pub(super) enum Says {
     Status,
 }
 
-/// Which lock that exists a client may take.
+/// Which existing locks a client may take over.
 #[derive(Clone, Copy)]
 pub(super) enum Takes {
     None,
-    /// One with its own value.
+    /// Locks that hold the client's token.
     Own,
-    /// One that begins like its own value. The second argument says for how many bytes.
+    /// Locks that share a prefix with the client's token. The second argument is the prefix length.
     SameStart,
 }
 
@@ -44,7 +44,7 @@ impl ScriptCall<'_> {
         Ok(locks)
     }
 
-    /// The locks, if the client holds them all.
+    /// Returns the locks if the client holds them all.
     async fn held(&self, store: StoredSessions<'_>) -> CommandResult<Option<Vec<StoredValue>>> {
         let own = self.argument(0)?;
         let locks = self.locks(store).await?.into_iter();
@@ -52,7 +52,7 @@ impl ScriptCall<'_> {
     }
 }
 
-/// Takes all locks, or none.
+/// Acquires either all of the locks or none.
 pub(super) async fn obtain(script: ScriptCall<'_>, takes: Takes, says: Says) -> CommandReply {
     let own = script.argument(0)?;
     let (start, ms_at) = match takes {
@@ -79,7 +79,7 @@ pub(super) async fn obtain(script: ScriptCall<'_>, takes: Takes, says: Says) -> 
     obtained.await
 }
 
-/// Gives the locks the lifetime in the second argument, if the client holds them all.
+/// Sets the locks' TTL to the second argument, if the client holds them all.
 pub(super) async fn refresh(script: ScriptCall<'_>, says: Says) -> CommandReply {
     let lifetime = Lifetime::Ms(script.lifetime_ms(1, TimeUnit::Milliseconds)?);
     let refreshed = script.call.store.atomically(async |store| {
@@ -92,7 +92,7 @@ pub(super) async fn refresh(script: ScriptCall<'_>, says: Says) -> CommandReply 
     refreshed.await
 }
 
-/// Adds to the lifetime of a lock that has one. Unless the third argument is `0`, replaces it.
+/// Adds to a lock's existing TTL if the third argument is `0`, and replaces it otherwise.
 pub(super) async fn extend(script: ScriptCall<'_>) -> CommandReply {
     let (ms, adds) = (integer(script.argument(1)?)?, script.argument(2)? == b"0");
     let extended = script.call.store.atomically(async |store| {
@@ -145,7 +145,7 @@ pub(super) async fn release_or_tell(script: ScriptCall<'_>) -> CommandReply {
     released.await
 }
 
-/// Returns the shortest remaining TTL of the locks, or `lost` if the client does not hold them.
+/// Returns the shortest remaining TTL of the locks, or `not_held` if the client does not hold them.
 pub(super) async fn time_left(script: ScriptCall<'_>, lost: Reply) -> CommandReply {
     let read = script
         .call

@@ -18,9 +18,9 @@ use locks::{Says, Takes};
 use windows::WindowArguments;
 
 struct KnownScript {
-    /// SHA-1 of its text. Clients call it by this name.
+    /// The SHA-1 of the source, as used by `EVALSHA`.
     sha1: &'static str,
-    /// The same without white space, and with one kind of quotes.
+    /// The SHA-1 after removing whitespace and normalizing quotes.
     letters_sha1: &'static str,
     run: for<'a> fn(ScriptCall<'a>) -> LocalBoxFuture<'a, CommandReply>,
 }
@@ -102,7 +102,7 @@ scripts! {
     // rate-limit-redis 6
     "895b92e1712734e1b464999be23953485475357b" "a974551c4f74ccf648558ffad23f1351a7245945"
         => |it| windows::count_with_time(it, restarting_window(0));
-    // Both of these
+    // rate-limit-redis 4 and 6
     "6aeb97ed6086dcdeafdc6fda3999a0d0e38ec96a" "dd7ee88758cc431cb9c58497ca3b531bfa5ac01e"
         => |it| windows::read(it);
     // rate-limiter-flexible 11
@@ -136,7 +136,7 @@ pub(crate) async fn eval_by_hash(call: CommandCall<'_>) -> CommandReply {
     (by_hash(call.key()).ok_or(unknown)?.run)(ScriptCall::read(call)?).await
 }
 
-/// `SCRIPT LOAD text` and `SCRIPT EXISTS sha1 ..`. Every node has all known scripts from its start.
+/// `SCRIPT LOAD source` and `SCRIPT EXISTS sha1 ..`. All known scripts are always loaded.
 pub(crate) async fn script(call: CommandCall<'_>) -> CommandReply {
     match call.words.get(2) {
         Some(text) if is_option(call.key(), "LOAD") => Ok(Reply::text(by_text(text)?.sha1)),

@@ -10,12 +10,12 @@ use crate::reply::Reply;
 use curfew_model::command::AddToCounter;
 use curfew_service::stored::Lifetime;
 
-/// Where a script has its arguments.
+/// The positions of a rate limiter script's arguments.
 #[derive(Clone, Copy)]
 pub(super) struct WindowArguments {
-    /// The place of the amount; `None`: it is 1.
+    /// If `None`, the amount is 1.
     pub(super) amount: Option<usize>,
-    /// The place of the window's length, and its unit.
+    /// The index and unit of the window's duration.
     pub(super) length: (usize, TimeUnit),
     /// Whether the script discards a count that has no TTL, such as one left by a late `DECR`.
     pub(super) restarts: bool,
@@ -33,15 +33,15 @@ async fn add(script: &ScriptCall<'_>, at: WindowArguments) -> CommandResult<(i64
     Ok((count.await?, ms))
 }
 
-/// Answers the new count.
+/// Replies with the new count.
 pub(super) async fn count(script: ScriptCall<'_>, at: WindowArguments) -> CommandReply {
     Ok(Reply::Integer(add(&script, at).await?.0))
 }
 
-/// Answers the new count, and the milliseconds that are left of the window.
+/// Replies with the new count and the window's remaining milliseconds.
 pub(super) async fn count_with_time(script: ScriptCall<'_>, at: WindowArguments) -> CommandReply {
     let (count, window_ms) = add(&script, at).await?;
-    // The count is done, so an error here must not make the client send it again.
+    // The increment has been applied, so ignore errors that would make the client retry.
     let found = script.call.store.get(script.keys[0]).await;
     let left_ms = found.map_or(Some(window_ms), |it| it?.ttl_ms).unwrap_or(0);
     Ok(Reply::Array(vec![
@@ -50,7 +50,7 @@ pub(super) async fn count_with_time(script: ScriptCall<'_>, at: WindowArguments)
     ]))
 }
 
-/// Like [`count_with_time`]. If the first argument is `1`, each count begins the window again.
+/// Like [`increment_with_ttl`], but also restarts the window if the first argument is `1`.
 pub(super) async fn count_or_restart(script: ScriptCall<'_>, at: WindowArguments) -> CommandReply {
     if script.argument(0)? != b"1" {
         return count_with_time(script, at).await;
@@ -72,7 +72,7 @@ pub(super) async fn count_or_restart(script: ScriptCall<'_>, at: WindowArguments
     counted.await
 }
 
-/// Answers what `GET` and `PTTL` would.
+/// Replies with the results of `GET` and `PTTL`.
 pub(super) async fn read(script: ScriptCall<'_>) -> CommandReply {
     let found = script.call.store.get(script.keys[0]).await?;
     let left = match &found {

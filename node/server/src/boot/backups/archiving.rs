@@ -12,10 +12,9 @@ use tokio::sync::Notify;
 
 const LOG_TARGET: &str = "curfew_node::boot::backups";
 
-/// The time between segments.
 const ROUND_MS: u64 = 2_000;
-/// After a failed base, the node pauses for a multiple of the time that the attempt took. This
-/// keeps retries against a full destination from competing with requests.
+/// After a base snapshot fails, back off for this multiple of the attempt's duration, so that
+/// retries against a full destination don't compete with requests.
 const BASE_PAUSE_FACTOR: u64 = 4;
 const BASE_PAUSE_MAX_MS: u64 = 60_000;
 /// How long the final segment can delay a shutdown.
@@ -32,10 +31,10 @@ pub(super) struct Archiving {
     archiver: Arc<Archiver>,
     files: BackupFiles,
     started: BootTime,
-    /// The latest failure of each [`Task`].
+    /// The latest failure of each [`Job`].
     failures: Mutex<[Option<String>; 2]>,
     round_finished: Notify,
-    /// Notified when the archive first works, and whenever it works again after a failure.
+    /// Notified on the first successful round and after each recovery from a failure.
     pub(super) became_available: Notify,
 }
 
@@ -118,7 +117,8 @@ impl Archiving {
         }
     }
 
-    /// Does nothing if the node is fenced, or if its data is disputed or contradicts the cluster.
+    /// Runs `step` on a blocking thread. Skips it if the node is fenced, or its data is disputed or
+    /// conflicts with the cluster's.
     async fn call(
         &self,
         step: impl FnOnce(&Archiver, u64) -> Result<(), ArchiveError> + Send + 'static,

@@ -1,8 +1,8 @@
-//! Runs blocking disk and network work, and reports why it failed.
+//! Helpers for running blocking I/O and reporting its errors.
 
 use std::io;
 
-/// How much of the reason of a failure other members can ask for, characters.
+/// Maximum length of a failure reason reported to other members.
 const FAILURE_MAX: usize = 300;
 
 pub(super) async fn run_blocking<T: Send + 'static>(

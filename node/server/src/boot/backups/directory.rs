@@ -1,4 +1,4 @@
-//! The scheduled backups in a directory or a bucket: their names, their age, and which ones to delete.
+//! Naming and retention of scheduled backups in a directory or bucket.
 
 use super::files::{BackupFiles, NewBackup};
 use super::parts;
@@ -11,19 +11,18 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// How far the time of a file may be ahead of the clock. More shows that a clock was wrong. The
-/// clock of a provider of storage may differ by minutes.
+/// How far in the future a file's timestamp may be before it is considered wrong. A storage
+/// provider's clock can be off by minutes.
 const FUTURE_SECONDS: u64 = 3_600;
 const NAMES_TRIED_MAX: usize = 60;
 const ENDING: &str = ".backup";
-/// The ending of a scheduled backup that is not finished.
 const UNFINISHED_ENDING: &str = ".backup.part";
 
-/// Checks that this process can make its scheduled backups in the directory of the settings.
-/// Changes nothing, and does not look at S3-compatible storage.
+/// Checks that the backup directory is writable, without modifying it. S3 destinations are not
+/// checked.
 ///
 /// # Errors
-/// A sentence for the operator.
+/// Returns a message for the operator.
 pub fn check_backup_directory(settings: &BackupSettings) -> Result<(), String> {
     settings
         .directory
@@ -39,7 +38,6 @@ fn check_directory(directory: &Path) -> Result<(), String> {
     })
 }
 
-/// Whether the newest backup is at least `every` seconds old.
 pub(super) fn is_due(newest: Option<u64>, now_seconds: u64, every: u64) -> bool {
     newest.is_none_or(|written| now_seconds.saturating_sub(written) >= every)
 }
@@ -50,22 +48,21 @@ pub(super) struct BackupDirectory {
     pub(super) files: BackupFiles,
     pub(super) path: PathBuf,
     pub(super) node: NodeId,
-    /// The last backup of this node, and when it was written by the clock of this node, Unix seconds.
-    /// It shows how far the clock of the storage differs.
+    /// The path and local Unix time, in seconds, of this node's last backup. Used to correct for
+    /// the storage's clock skew.
     pub(super) last_made: Option<(PathBuf, u64)>,
 }
 
-/// The nodes that have left the cluster. The remaining nodes delete their old backups.
+/// Identifies former members, whose old backups the remaining nodes delete.
 pub(super) struct Former<'a> {
     pub(super) cluster: ClusterId,
     pub(super) has_left: &'a dyn Fn(NodeId) -> bool,
 }
 
-/// The file of a scheduled backup.
 struct Scheduled {
     node: NodeId,
     path: PathBuf,
-    /// When it was written, Unix seconds.
+    /// Unix time in seconds.
     written: u64,
 }
 
@@ -92,8 +89,7 @@ fn node_of(name: &str, ending: &str) -> Option<NodeId> {
     (is_time(time) && id.to_string() == node).then_some(id)
 }
 
-/// Whether this is the time in a name, such as `20260101T100000Z`. An operator may have copies with
-/// other names.
+/// Whether `text` looks like `20260101T100000Z`. This excludes copies that an operator has renamed.
 fn is_time(text: &str) -> bool {
     text.len() == 16
         && text.bytes().enumerate().all(|(at, byte)| match at {
@@ -104,7 +100,6 @@ fn is_time(text: &str) -> bool {
 }
 
 impl BackupDirectory {
-    /// All scheduled backups with this ending.
     fn scheduled(&self, ending: &str) -> io::Result<Vec<Scheduled>> {
         let found = self.files.list(&self.path)?;
         let behind = self.last_made.as_ref().and_then(|(path, at)| {
@@ -121,8 +116,8 @@ impl BackupDirectory {
         Ok(found.into_iter().filter_map(scheduled).collect())
     }
 
-    /// Begins a backup. If a node of another cluster has the same id, and makes a backup in the same
-    /// second, the name has a later second.
+    /// Starts a backup. If the name is taken, such as by another cluster's node with the same ID,
+    /// its timestamp is advanced by a second.
     pub(super) fn create(&self, mut at: Timestamp) -> io::Result<(PathBuf, NewBackup)> {
         let taken = self.scheduled(ENDING)?;
         for _ in 0..NAMES_TRIED_MAX {
@@ -140,10 +135,9 @@ impl BackupDirectory {
         )))
     }
 
-    /// Returns the header of this node's newest readable backup of a cluster, and when the file was
-    /// written, in Unix seconds. It uses the file's modification time, because the name contains
-    /// cluster time, which can be set back. Files dated in the future are ignored, because a clock
-    /// was wrong when they were written.
+    /// Returns the modification time (Unix seconds) and header of this node's newest readable
+    /// backup of `cluster`. The time in the name is not used because cluster time can be set back.
+    /// Files dated in the future are ignored.
     pub(super) fn newest(
         &self,
         cluster: ClusterId,
@@ -158,8 +152,9 @@ impl BackupDirectory {
         }))
     }
 
-    /// Finds `last_made` after a start, if the last file has an impossible time: before the cluster time
-    /// in it, or in the future. That cluster time counts then, unless it is in the future too.
+    /// Initializes `last_backup` after a restart if the newest file's modification time is in the
+    /// future or precedes the time in its header. The header's time is used instead, unless it is
+    /// also in the future.
     pub(super) fn find_last_made(&mut self, now_seconds: u64) -> io::Result<()> {
         let mut own = self.scheduled(ENDING)?;
         own.retain(|it| it.node == self.node);
@@ -236,9 +231,8 @@ impl BackupDirectory {
         removed.fold(Ok(()), io::Result::and)
     }
 
-    /// The files of this node and of former members, except those that belong to another cluster.
-    /// Another cluster can use the same directory and the same node IDs, so only the header
-    /// identifies the owner.
+    /// Lists the files of this node and former members, excluding other clusters' files. Clusters
+    /// can share a directory and node IDs, so only the header identifies the owner.
     fn candidates(&self, ending: &str, former: &Former<'_>) -> io::Result<Vec<Candidate>> {
         let mut files = self.scheduled(ending)?;
         files.retain(|file| file.node == self.node || (former.has_left)(file.node));
@@ -286,8 +280,8 @@ impl BackupDirectory {
     }
 }
 
-/// Sorts files by their age. A file with a time in the future counts as the oldest, because a clock
-/// was wrong when it was written.
+/// Returns a key for sorting files by age. A file dated in the future sorts as the oldest, because
+/// its timestamp is wrong.
 fn age_key(written: u64, now_seconds: u64) -> u64 {
     if written > now_seconds.saturating_add(FUTURE_SECONDS) {
         0
@@ -321,7 +315,7 @@ mod tests {
         }
     }
 
-    /// Writes a backup that was last changed at this second.
+    /// Writes a backup with the given modification time.
     fn written(path: &Path, seconds: u64) {
         written_by(CLUSTER, path, seconds);
     }
@@ -435,7 +429,7 @@ mod tests {
                 .unwrap();
             let mut directory = directory(dir.path());
 
-            // It does not prevent the first backup.
+            // An unreadable file does not prevent the first backup.
             directory.find_last_made(NOW).unwrap();
             assert!(directory.newest(CLUSTER, NOW).unwrap().is_none());
 
@@ -565,7 +559,7 @@ mod tests {
             (made - 172_800, made + 9, Some(made)),
             (made + 172_800, made + 9, Some(made)),
             (made, made - 172_800, None),
-            // A node without a majority has saved an old state.
+            // A node without a quorum backed up stale state.
             (made + 172_800, made + 172_809, Some(made + 172_800)),
         ] {
             written(&dir.path().join(name(1, AT)), file);

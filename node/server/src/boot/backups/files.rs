@@ -10,8 +10,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Reads and writes backups. The functions block.
-/// Clones share their connections.
+/// Blocking access to backup files. Clones share connections.
 #[derive(Clone, Default)]
 pub struct BackupFiles {
     s3: S3Settings,
@@ -20,14 +19,12 @@ pub struct BackupFiles {
 
 /// A backup that is being written. It becomes visible only when it is complete.
 pub enum NewBackup {
-    /// A file.
     File(NewBackupFile),
-    /// An object.
     Object(Box<Upload>),
 }
 
 impl BackupFiles {
-    /// `s3` says how to reach S3-compatible storage. The first request reads the credentials.
+    /// S3 credentials are loaded lazily, on the first request.
     #[must_use]
     pub fn new(s3: S3Settings) -> Self {
         Self {
@@ -72,7 +69,7 @@ impl BackupFiles {
                     .is_ok_and(|names| !names.is_empty()))
     }
 
-    /// The names of the subdirectories. A missing directory has none.
+    /// Lists subdirectory names. A missing directory is treated as empty.
     pub(crate) fn subdirectories(&self, directory: &Path) -> io::Result<Vec<String>> {
         if is_s3(directory) {
             let address = directory.to_str().unwrap_or_default().parse()?;
@@ -85,10 +82,10 @@ impl BackupFiles {
         Ok(names.filter(|name| directory.join(name).is_dir()).collect())
     }
 
-    /// Begins to write a backup.
+    /// Starts writing a backup.
     ///
     /// # Errors
-    /// It cannot be created there.
+    /// Fails if the file or upload cannot be created.
     pub fn create(&self, path: &Path) -> io::Result<NewBackup> {
         if !is_s3(path) {
             return NewBackupFile::create(path).map(NewBackup::File);
@@ -97,10 +94,10 @@ impl BackupFiles {
         Ok(NewBackup::Object(Box::new(bucket.write(&address)?)))
     }
 
-    /// Reads a backup to its end, and checks that it is complete; see [`Backup::open`].
+    /// Reads an entire backup to check that it is complete.
     ///
     /// # Errors
-    /// As [`Backup::open`].
+    /// See [`Backup::open`].
     pub fn open(&self, path: &Path, each: impl FnMut(u64, u64)) -> Result<Backup, BackupError> {
         if !is_s3(path) {
             return Backup::open(path, each);
@@ -111,18 +108,18 @@ impl BackupFiles {
         Backup::from_source(begin, each)
     }
 
-    /// What a backup says about itself. Reads only its beginning.
+    /// Reads only a backup's header.
     ///
     /// # Errors
-    /// As [`Backup::open`].
+    /// See [`Backup::open`].
     pub fn header(&self, path: &Path) -> Result<BackupHeader, BackupError> {
         BackupHeader::read_from(self.reader(path)?)
     }
 
-    /// How many bytes a backup has. `None` if it does not exist.
+    /// Returns a backup's size in bytes, or `None` if it doesn't exist.
     ///
     /// # Errors
-    /// The file system or the provider returns an error.
+    /// Returns any file system or S3 error.
     pub fn size(&self, path: &Path) -> io::Result<Option<u64>> {
         if is_s3(path) {
             let (bucket, address) = self.object(path)?;
@@ -135,10 +132,10 @@ impl BackupFiles {
         }
     }
 
-    /// The names in a directory, each with the time when it was written, Unix seconds.
+    /// Lists file names with their modification times in Unix seconds.
     ///
     /// # Errors
-    /// As [`BackupFiles::size`].
+    /// Returns any file system or S3 error.
     pub fn list(&self, directory: &Path) -> io::Result<Vec<(String, u64)>> {
         let listed = self.list_with_sizes(directory)?.into_iter();
         Ok(listed.map(|file| (file.name, file.written)).collect())
@@ -166,10 +163,10 @@ impl BackupFiles {
         Ok(found)
     }
 
-    /// Deletes a backup. One that does not exist counts as deleted.
+    /// Deletes a backup if it exists.
     ///
     /// # Errors
-    /// As [`BackupFiles::size`].
+    /// Returns any file system or S3 error.
     pub fn remove(&self, path: &Path) -> io::Result<()> {
         if !is_s3(path) {
             return match fs::remove_file(path) {
@@ -201,10 +198,10 @@ impl BackupFiles {
 }
 
 impl NewBackup {
-    /// Makes the backup durable, and gives it its name. An existing one is replaced.
+    /// Makes the backup durable under its final name, replacing any existing file.
     ///
     /// # Errors
-    /// The file system or the provider returns an error. Then there is no new backup.
+    /// Returns any file system or S3 error, in which case no backup is created.
     pub fn finish(self) -> io::Result<()> {
         match self {
             Self::File(file) => file.finish(),

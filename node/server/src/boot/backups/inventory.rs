@@ -1,4 +1,4 @@
-//! The clusters that have files in a backup destination, and which of them a restore may choose.
+//! Lists the clusters in a backup destination and selects the one to restore.
 
 use super::files::BackupFiles;
 use super::parts::{self, RevocationLogFile};
@@ -25,7 +25,6 @@ const QUIET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A directory or bucket that contains the nodes' backups. All functions block.
 #[derive(Clone)]
 pub struct Destination {
-    /// Access to the files.
     pub files: BackupFiles,
     /// The directory, or an `s3://` address.
     pub path: PathBuf,
@@ -34,9 +33,9 @@ pub struct Destination {
 
 /// The contents of a destination.
 pub struct Inventory {
-    /// The clusters, starting with the one that wrote most recently.
+    /// Sorted by last write, newest first.
     pub clusters: Vec<StoredCluster>,
-    /// The files that could not be read.
+    /// One warning for each unreadable file.
     pub warnings: Vec<String>,
     quiet_until: Deadline,
 }
@@ -44,21 +43,20 @@ pub struct Inventory {
 /// The files of one cluster.
 #[derive(Clone)]
 pub struct StoredCluster {
-    /// The cluster's ID.
     pub id: ClusterId,
-    /// The highest log index in its files.
+    /// The highest log index in any file.
     pub index: LogIndex,
-    /// The earliest time in its files.
+    /// The earliest timestamp in any file.
     pub first_at: Timestamp,
-    /// The header of the file with the latest time.
+    /// The header of the most recent file.
     pub latest: BackupHeader,
-    /// Its full backups, newest first.
+    /// Full backups, newest first.
     pub backups: Vec<(BackupHeader, PathBuf)>,
-    /// The time that its archive reaches, if it has an archive.
+    /// The latest timestamp in the archive, if there is one.
     pub archived_at: Option<Timestamp>,
-    /// The head of its archive, if that can be decrypted.
+    /// The archive's head, if it can be decrypted.
     pub head: Option<Head>,
-    /// The revocation log that version 0.2.0 wrote, and the index that it reaches.
+    /// The revocation log written by version 0.2.0, which ends at `log_index`.
     pub(crate) log_files: Vec<RevocationLogFile>,
     pub(crate) log_index: LogIndex,
 }
@@ -85,7 +83,7 @@ impl StoredCluster {
 }
 
 impl Inventory {
-    /// The cluster that supersedes all others, or `None` if the operator has to choose.
+    /// Returns the cluster that supersedes all others, or `None` if the operator must choose.
     #[must_use]
     pub fn current(&self) -> Option<&StoredCluster> {
         let (latest, others) = self.clusters.split_first()?;
@@ -95,7 +93,6 @@ impl Inventory {
             .then_some(latest)
     }
 
-    /// The cluster with this ID.
     #[must_use]
     pub fn cluster(&self, id: ClusterId) -> Option<&StoredCluster> {
         self.clusters.iter().find(|cluster| cluster.id == id)
@@ -109,7 +106,7 @@ impl From<ArchiveError> for BootError {
 }
 
 impl Destination {
-    /// Sends no request.
+    /// Creates a handle without accessing the destination.
     ///
     /// # Errors
     /// The cluster secrets are invalid.
@@ -122,7 +119,7 @@ impl Destination {
         })
     }
 
-    /// The archive of a cluster, which may be empty.
+    /// Opens a cluster's archive, which may be empty.
     #[must_use]
     pub fn archive(&self, cluster: ClusterId) -> Archive {
         open_archive(&self.files, &self.path, (cluster, 0), self.secrets.clone())
@@ -207,8 +204,8 @@ impl Destination {
         }
     }
 
-    /// Deletes a cluster's files, except for its fence marker. Full backups go first, so that an
-    /// interrupted deletion leaves none without its later revocations.
+    /// Deletes a cluster's files, except for its fence marker. Full backups are deleted first, so
+    /// that an interruption can't leave a backup without its later revocations.
     ///
     /// # Errors
     /// A file cannot be deleted.
@@ -233,7 +230,7 @@ impl Destination {
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
-    /// All full backups, whatever their names, newest first.
+    /// Lists all full backups regardless of name, newest first.
     fn backups(&self, warnings: &mut Vec<String>) -> io::Result<Vec<(BackupHeader, PathBuf)>> {
         let mut found = Vec::new();
         for (name, _) in self.files.list(&self.path)? {

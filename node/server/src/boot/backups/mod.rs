@@ -1,5 +1,5 @@
-//! What a node does if `backup.directory` is set: it archives changes continuously, creates
-//! scheduled backups, and watches the destination for other clusters.
+//! Continuous archiving, scheduled backups, and detection of other clusters at the destination.
+//! Enabled by `backup.directory`.
 
 mod archiving;
 mod blocking;

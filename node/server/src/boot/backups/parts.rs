@@ -1,6 +1,5 @@
 //! The revocation log that version 0.2.0 stored alongside its backups. Later versions only read and
-//! delete it. Each file records what ended in a range of log indexes, and the ranges of different
-//! nodes overlap.
+//! delete it. Each file covers a range of log indexes, and ranges from different nodes overlap.
 //!
 //! A file is named `revocations/CLUSTER-NODE-INDEX.ended` and begins after that index. Its header
 //! specifies where it ends.
@@ -13,19 +12,19 @@ use std::path::{Path, PathBuf};
 const FOLDER: &str = "revocations";
 const ENDING: &str = ".ended";
 
-/// A part, as its name describes it.
+/// Metadata parsed from a revocation log file's name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct RevocationLogFile {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) after: LogIndex,
-    /// `after` of the node's next part. This part ends there at the latest.
+    /// The start of the same node's next file, which is an upper bound for this file's end.
     pub(crate) next_after: Option<LogIndex>,
     pub(crate) path: PathBuf,
 }
 
 impl RevocationLogFile {
-    /// Also deletes what a killed node has left of a newer version.
+    /// Deletes the file and any partial rewrite left by a crash.
     pub(super) fn remove(&self, files: &BackupFiles) -> io::Result<()> {
         if !crate::bucket::is_s3(&self.path) {
             files.remove(&self.path.with_added_extension("part"))?;
@@ -42,7 +41,7 @@ pub(super) fn path(destination: &Path, node: NodeId, after: Position) -> PathBuf
         .join(format!("{cluster}-{node}-{index:020}{ENDING}"))
 }
 
-/// The parts of all clusters and nodes.
+/// Lists the log files of all clusters and nodes.
 pub(crate) fn list(files: &BackupFiles, destination: &Path) -> io::Result<Vec<RevocationLogFile>> {
     let folder = destination.join(FOLDER);
     let names = match files.list(&folder) {
@@ -71,7 +70,7 @@ pub(crate) fn list(files: &BackupFiles, destination: &Path) -> io::Result<Vec<Re
     Ok(parts)
 }
 
-/// The parts that may reach beyond a backup, by their beginning.
+/// Returns the files that may contain entries after `backup`, sorted by start index.
 pub(crate) fn after(mut parts: Vec<RevocationLogFile>, backup: Position) -> Vec<RevocationLogFile> {
     parts.retain(|it| {
         it.cluster == backup.cluster && it.next_after.is_none_or(|next| next > backup.index)
@@ -80,12 +79,12 @@ pub(crate) fn after(mut parts: Vec<RevocationLogFile>, backup: Position) -> Vec<
     parts
 }
 
-/// No part has what ended after the first index, up to the second.
+/// A range of indexes that no file covers, with an exclusive start and an inclusive end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Gap(pub(crate) LogIndex, pub(crate) LogIndex);
 
-/// Returns how far the parts of [`after`] reach from an index. `read` gives the end of a part, or
-/// `None` if it cannot be read.
+/// Returns the last index that the sorted files cover contiguously, starting at `from`. `read`
+/// returns a file's last index, or `None` if the file is unreadable.
 pub(crate) fn join(
     parts: &[RevocationLogFile],
     from: LogIndex,

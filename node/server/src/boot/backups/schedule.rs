@@ -23,10 +23,10 @@ const LOG_TARGET: &str = "curfew_node::boot::backups";
 
 /// How often to check whether a backup is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// The same for S3-compatible storage, where each check costs requests.
+/// S3 is checked less often because requests cost money.
 const BUCKET_CHECK_INTERVAL: Duration = Duration::from_secs(600);
-/// The longest pause after failures, and after backups out of turn. It doubles with each one, because
-/// each builds a snapshot of the whole state, and pushes out an older backup.
+/// Caps the exponential backoff after failed or unscheduled backups. Each backup snapshots the
+/// whole state and displaces an older backup.
 const PAUSE_MAX: Duration = Duration::from_secs(1_800);
 /// How often to check whether the newest backup has become outdated.
 const OUTDATED_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -109,9 +109,8 @@ impl Schedule {
         (self.last_made.lock()).unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes when earlier backups become less useful: applications no longer trust their CA, the
-    /// operator may no longer have their secret, or an upgrade has finished. A single remaining
-    /// secret means that a rewrap is complete.
+    /// Returns a value that changes when earlier backups become outdated: after the CA or secret is
+    /// replaced, or an upgrade finishes. A single remaining secret means that a rewrap is complete.
     fn made_with(&self) -> String {
         let state = self.cluster.view().read();
         let ca = state.cas().map_or("no CA", |cas| &cas.signing.name);
@@ -181,7 +180,7 @@ impl Schedule {
 
     async fn make(&self, mut directory: BackupDirectory) -> Result<(), String> {
         let (cluster, ring) = (self.cluster.clone(), self.ring.clone());
-        // Before the snapshot, so that a change in between brings another backup.
+        // Read this before the snapshot, so that a concurrent change triggers another backup.
         let made_with = Some(self.made_with());
         let (snapshot, header, is_current) =
             begin_backup(&cluster, Protection::by_secret(&ring)).await?;
@@ -200,13 +199,13 @@ impl Schedule {
                 cluster: header.cluster,
                 has_left: &has_left,
             };
-            // Delete them before the new backup is made, because they may take much of the disk.
+            // Delete unfinished backups first to free disk space.
             let unfinished_removed = directory.remove_unfinished(&former);
             let (path, mut new) = directory.create(header.at)?;
             backup::write(snapshot, &header, &key, &mut new)?;
             new.finish()?;
             if let Err(error) = read_back(&directory.files, &path, &ring) {
-                // If it stays, it counts as the newest backup.
+                // Otherwise, the unreadable file would be treated as the newest backup.
                 directory.files.remove(&path)?;
                 return Err(io::Error::other(format!(
                     "the new backup cannot be read back: {error}"

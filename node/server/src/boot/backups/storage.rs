@@ -12,7 +12,7 @@ use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A larger object is uploaded in parts.
+/// Larger objects use a multipart upload.
 const SINGLE_PUT_BYTES_MAX: usize = 8 << 20;
 
 /// Opens a cluster's archive. `node` is 0 if the caller is not a node.
@@ -91,8 +91,8 @@ fn create_directory(path: &Path) -> io::Result<()> {
     fs::File::open(path.with_file_name("."))?.sync_all()
 }
 
-/// Gives a file that root has created to the owner of its directory. Otherwise, nodes could not
-/// read the fence marker written by `sudo curfew restore`.
+/// Changes a root-owned file's owner to match its directory. Otherwise, nodes could not read the
+/// fence marker written by `sudo curfew restore`.
 fn inherit_owner(file: &fs::File, path: &Path) -> io::Result<()> {
     let parent = fs::metadata(path.with_file_name("."))?;
     if file.metadata()?.uid() == 0 && parent.uid() != 0 {

@@ -119,7 +119,8 @@ impl BackupTasks {
             .0
             .get_or_init(|| Archiving::new(cluster.clone(), archiver, files.clone()));
         let backups = async {
-            // Report the first backup only once a restore would keep the sessions.
+            // Wait for the archive, so that the first reported backup can be restored with its
+            // sessions.
             let _ = wait::timeout(STARTUP_WAIT, archiving.became_available.notified()).await;
             schedule.run(&archiving.became_available).await;
         };

@@ -1,5 +1,4 @@
-//! Applies an export or the revocation log to a backup's state, ending everything that has ended
-//! since the backup.
+//! Replays later revocations from an export or the revocation log onto a backup's state.
 
 use super::part::{Part, fingerprints};
 use crate::boot::BootError;
@@ -18,31 +17,30 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-/// A node that stores parts has one that is at most this old, milliseconds.
+/// If a backup is this much newer than the revocation log, logging had stopped.
 const PART_AGE_MAX_MS: u64 = 10_000;
 
 /// The changes since a backup, according to an export, a revocation log, or an archive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Exported {
-    /// Whether the limits of all policies since the backup are known. If not, every session ends.
+    /// Whether every policy change since the backup is known. If not, all sessions are revoked.
     pub has_all_policies: bool,
-    /// What was acknowledged before this time is known.
+    /// All revocations acknowledged before this time are included.
     pub until: Timestamp,
-    /// How many anonymous sessions stay active.
     pub kept_visitors: u64,
-    /// How many sessions of the backup have ended since.
+    /// The number of sessions that have ended since the backup.
     pub ended: u64,
-    /// How many API keys of the backup were revoked or replaced since.
+    /// The number of API keys revoked or rotated since the backup.
     pub api_keys_revoked: u64,
-    /// For the operator: what the logouts may lack, and what other clusters have stored there.
+    /// Warnings about missing revocations and other clusters at the destination.
     pub warnings: Vec<String>,
 }
 
-/// Ends what has ended since the backup. `now` is the time of this machine.
+/// Replays an export onto a backup's state. `now` is the local wall clock time.
 ///
 /// # Errors
-/// The export is of another cluster, begins after the backup or ends before it, or a line is
-/// missing or damaged.
+/// Fails if the export is corrupt, belongs to another cluster, or doesn't cover the backup's
+/// position.
 pub(super) fn end_exported(
     state: &mut State,
     taken: Position,
@@ -86,7 +84,7 @@ pub(super) fn end_exported(
     Ok(changes.finish(until, Vec::new()))
 }
 
-/// Like [`end_exported`], but reads the cluster's revocation log. Returns `None` if there is none.
+/// Like [`replay_export`], but reads the cluster's revocation log. Returns `None` if there is none.
 ///
 /// # Errors
 /// The log has a gap, or an unreadable file may contain revocations that no other file has.
@@ -154,14 +152,14 @@ pub(super) fn end_by_parts(
     Ok(Some(changes.finish(until, warnings)))
 }
 
-/// The state of a backup, while later changes are applied. A change may come several times.
+/// Applies later changes to a backup's state. Duplicate changes are harmless.
 struct Changes<'a> {
     state: &'a mut State,
     backup: LogIndex,
     now: Timestamp,
     active_before: u64,
     limits: Limits,
-    /// Why the stored sessions that end before their time are not known.
+    /// If set, explains why early expirations of stored sessions are unknown.
     lacks_early_ends: Option<&'static str>,
     api_keys_revoked: u64,
 }
@@ -272,14 +270,13 @@ impl<'a> Changes<'a> {
     }
 }
 
-/// The lowest limits of all policies since the backup. An extension since then may have shortened a
-/// session to these limits.
+/// The strictest limits of any policy since the backup. Extending a session under that policy may
+/// have shortened it to these limits.
 struct Limits {
     version: u64,
     session_ttl_max_ms: u64,
     idle_timeout_max_ms: Option<u64>,
-    /// The export may lack a policy that was replaced soon after it took effect. Then every session
-    /// ends.
+    /// Whether the export missed a short-lived policy, in which case all sessions are revoked.
     is_incomplete: bool,
 }
 
@@ -331,7 +328,7 @@ mod tests {
 
     const CLUSTER: ClusterId = ClusterId(0x7f3a_c210);
 
-    /// Uses an export from index 10 to 20 with a backup of an empty state.
+    /// Replays an export of indexes 10 to 20 onto an empty backup.
     fn outcome(cluster: ClusterId, backup_index: u64) -> Result<Exported, String> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("export");

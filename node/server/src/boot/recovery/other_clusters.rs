@@ -12,7 +12,8 @@ use curfew_model::domain::{ApiKey, Timestamp};
 use curfew_state::State;
 use std::collections::BTreeSet;
 
-/// Ends the sessions that the parts of one other cluster name. Returns warnings for the operator.
+/// Revokes the sessions listed in another cluster's revocation log. Returns warnings for the
+/// operator.
 pub(super) fn end_by_other_cluster(
     state: &mut State,
     (files, parts): (&BackupFiles, &[RevocationLogFile]),
@@ -29,7 +30,7 @@ pub(super) fn end_by_other_cluster(
         match Part::read(files, file, ring) {
             Ok(part) => {
                 until = until.max(Some(part.header.at));
-                // They stay, because that cluster may never have had them.
+                // Only warn about these keys, because the other cluster may never have had them.
                 let missing = api_keys.iter().filter(|key| may_have_ended(&part, key));
                 missing_keys.extend(missing.map(|key| &key.name));
                 for step in part.steps {
@@ -64,8 +65,9 @@ fn may_have_ended(part: &Part, key: &ApiKey) -> bool {
         || is_older(key.rotated_at.unwrap_or(key.created_at)) && part.has_another_secret_for(key)
 }
 
-/// Leaves out changed tokens and claims, because it is not known which cluster has the newer ones. Also leaves
-/// out a step that ends all sessions of a kind: it would end those that only the backup's cluster has.
+/// Ignores token and claim changes, because either cluster's could be newer. Also ignores blanket
+/// revocations of stored or anonymous sessions, which would affect sessions that only the backup's
+/// cluster has.
 fn end_named_sessions(state: &mut State, step: EndedStep) {
     let at = step.export.until.0;
     for revocation in step.export.revocations {

@@ -12,7 +12,7 @@ pub(super) struct Part {
     pub(super) header: BackupHeader,
     pub(super) steps: Vec<EndedStep>,
     after: LogIndex,
-    /// The API keys at the end of the part; `None` if they are those of its beginning.
+    /// The API keys at the end of the file, or `None` if they didn't change.
     api_keys: Option<HashMap<ApiKeyId, Fingerprint>>,
 }
 
@@ -27,7 +27,8 @@ impl Part {
             Vec::new(),
         );
         let header = content.header().clone();
-        // Only the header is authentic, so a renamed part must not fill a gap.
+        // The file name isn't authenticated, so check it against the header. Otherwise, a renamed
+        // file could hide a gap.
         if (header.cluster, header.after) != (file.cluster, Some(file.after)) {
             return Err(BackupError::Damaged);
         }
@@ -47,8 +48,8 @@ impl Part {
         })
     }
 
-    /// Whether the API key was created before the end of the part, and does not exist there. A key
-    /// that was created and revoked between two steps is in no list, but a backup can have it.
+    /// Whether `key` was created and revoked by the end of this file. A key that existed only
+    /// between two records is never listed, but may still be in a backup.
     pub(super) fn lacks(&self, key: &ApiKey) -> bool {
         let is_gone = match &self.api_keys {
             Some(existing) => !existing.contains_key(&key.id),

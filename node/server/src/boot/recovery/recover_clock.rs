@@ -24,44 +24,37 @@ const LOG_TARGET: &str = "curfew_node::boot::recover_clock";
 
 /// The name of the request file in the data directory.
 pub const RECOVER_CLOCK_FILE: &str = "recover-clock";
-/// The name of the response file in the data directory.
 const ANSWER_FILE: &str = "recover-clock.answer";
-/// Milliseconds between two checks for a request.
 const CHECK_INTERVAL_MS: u64 = 250;
-/// How long a starting node delays serving while a request waits, and how long it pauses between
-/// two attempts to handle it, milliseconds.
+/// How long a pending request can delay startup.
 const PUT_OFF_MS: u64 = 3_000;
 const PUT_OFF_CHECK_INTERVAL_MS: u64 = 20;
-/// How long a request stays valid, milliseconds. A request from long ago must not be fulfilled
-/// because a node happens to start.
+/// Requests expire so that a later restart doesn't execute a forgotten one.
 const REQUEST_LIFE_MS: u64 = 3_600_000;
-/// How long a node tries a request that it has got while it ran. The command may have been interrupted,
-/// and then nobody expects all sessions to end later.
+/// How long a running node retries a new request. An operator who interrupted the command wouldn't
+/// expect all sessions to be revoked later.
 const TRY_MAX: Duration = Duration::from_secs(10);
 
-/// What the operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockRequest {
-    /// Follow the wall clock of this machine, because it is right.
+    /// Accept this machine's wall clock as correct.
     Accept,
-    /// Set cluster time, which has run ahead, back to the wall clock of this machine.
+    /// Set cluster time back to this machine's wall clock.
     SetBack,
 }
 
-/// A request about the clock, in a data directory.
+/// A clock recovery request stored in the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoverClockRequest {
     data_dir: PathBuf,
     id: String,
-    /// What the operator requests.
     pub wanted: ClockRequest,
-    /// The wall clock of the machine when the request was written, milliseconds since the Unix
-    /// epoch.
+    /// The wall clock time when the request was written, in Unix milliseconds.
     pub wall_ms: u64,
 }
 
 impl RecoverClockRequest {
-    /// Writes a request and replaces an earlier one; the request is durable when this returns.
+    /// Durably writes a request, replacing any earlier one.
     ///
     /// # Errors
     /// The data directory cannot be written.
@@ -84,7 +77,7 @@ impl RecoverClockRequest {
     /// Reads the request, if there is one.
     ///
     /// # Errors
-    /// The file does not have the format of [`Self::leave`], or other users could have written it.
+    /// Fails if the file is malformed or other users could have written it.
     pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
         let Some(text) = read_request(&data_dir.join(RECOVER_CLOCK_FILE))? else {
             return Ok(None);
@@ -94,7 +87,7 @@ impl RecoverClockRequest {
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "its format is invalid"))
     }
 
-    /// Answers the request and removes it. `Ok` says what was done, `Err` why the node refused.
+    /// Writes the response and removes the request.
     ///
     /// # Errors
     /// The files cannot be written or removed. It is not an error if the request is already gone.
@@ -169,12 +162,10 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Handles the requests on this node from now on. Returns when an earlier request is handled, but
-/// after a few seconds at the latest: in a larger cluster the request needs a majority, and that
-/// may take long.
+/// Starts handling clock requests. Waits for a pending request, but only for a few seconds, because
+/// reaching a quorum can take a long time.
 ///
-/// Call this before any client is served: otherwise, a session that starts now would end together
-/// with all others.
+/// Call this before serving clients, or the pending request would also revoke their new sessions.
 pub(crate) async fn start(
     runtime: &OwnRuntime,
     cluster: Cluster,
@@ -193,16 +184,15 @@ pub(crate) async fn start(
     runtime.spawn(requests.watch());
 }
 
-/// The clock requests on one node.
 struct ClockRequests {
     cluster: Cluster,
     ring: Arc<SecretRing>,
     data_dir: PathBuf,
-    /// The last request that may have been done already, and the id of its command.
+    /// The last request that may already have taken effect, and its command ID.
     tried: Option<(RecoverClockRequest, CommandId)>,
     /// The request that was made while the node was stopped.
     at_start: Option<RecoverClockRequest>,
-    /// The last request that could not be done at once, and when the node gives it up.
+    /// The request being retried, and its deadline.
     blocked: Option<(RecoverClockRequest, Deadline)>,
 }
 
@@ -213,7 +203,7 @@ impl ClockRequests {
             && !deadline.has_passed()
         {
             wait::sleep(Duration::from_millis(PUT_OFF_CHECK_INTERVAL_MS)).await;
-            // If the obstacle remains, `watch` logs it.
+            // If the error persists, `watch` logs it.
             let _ = self.take_up().await;
         }
     }
@@ -277,8 +267,7 @@ impl ClockRequests {
         !deadline.has_passed() || self.at_start.as_ref() == Some(request)
     }
 
-    /// Checks that the request is recent by the wall clock of this node, and that this clock is not
-    /// obviously wrong.
+    /// Checks that the request is recent and that the local wall clock is plausible.
     fn check(&self, request: &RecoverClockRequest) -> Result<(), String> {
         let wall_ms = self.cluster.clock().wall_ms();
         let (left, wall) = (Timestamp(request.wall_ms), Timestamp(wall_ms));

@@ -23,7 +23,7 @@ use curfew_store::{
 };
 use std::path::PathBuf;
 
-/// What the operator has asked for.
+/// The operator's options for a quorum recovery.
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryPlan {
     /// Drops this entry and all later ones.
@@ -32,41 +32,37 @@ pub struct RecoveryPlan {
     pub accepts_resurrection: bool,
 }
 
-/// The entries that the new cluster will lack.
+/// The log entries that the recovery discards.
 pub struct DroppedEntries {
-    /// The index of the first, which cannot be applied.
+    /// The index of the entry that cannot be applied.
     pub first: LogIndex,
-    /// The periodic tasks that would write the first again.
+    /// The periodic tasks that would propose that entry again.
     pub tasks: &'static [PeriodicTask],
-    /// Descriptions of what they would have revoked, each with its entry's index. The descriptions
-    /// contain user IDs.
+    /// The index and description of each dropped revocation. Descriptions contain user IDs.
     pub revocations: Vec<(LogIndex, String)>,
 }
 
-/// What a surviving node has, and which members it lacks.
+/// The data and membership found on a surviving node's disk.
 pub struct Remains {
     plan: RecoveryPlan,
     survivor: Survivor,
     /// See [`Origin::replaces`].
     replaces: Vec<ClusterId>,
-    /// The id of the node.
     pub node_id: NodeId,
-    /// The last entry of its log.
     pub last: LogPos,
-    /// How many sessions are active.
+    /// Active session counts.
     pub sessions: Census,
-    /// The other members, with the addresses of their peer listeners.
+    /// The other members and their peer addresses.
     pub others: Vec<(NodeId, String)>,
-    /// What `--before` drops.
+    /// The entries that `--before` discards.
     pub dropped: Option<DroppedEntries>,
 }
 
-/// Reads everything that a stopped node has on its disk. Changes nothing that matters: the store is
-/// opened and closed as at a start of the node.
+/// Reads a stopped node's data. The only side effect is opening and closing the store, as in a
+/// normal start.
 ///
 /// # Errors
-/// The directory has no store of a cluster, a node uses it, or the store is damaged. With
-/// `--before`, see also [`RecoveryRefusal`].
+/// Fails if the store is missing, in use, or corrupt, or if `--before` is rejected.
 pub fn examine(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootError> {
     let mut remains = read_remains(config, plan)?;
     SetAside::check_place(&config.node.data_dir)?;
@@ -151,17 +147,16 @@ fn read_remains(config: &Config, plan: RecoveryPlan) -> Result<Remains, BootErro
     })
 }
 
-/// Makes the node the only member of a new cluster. Returns the new cluster, and where the old data
-/// is.
+/// Makes the node the only member of a new cluster. Returns a summary and the path of the old data.
 ///
 /// # Errors
-/// The new store cannot be written. Then the old one is unchanged.
+/// Fails if the new store cannot be written, leaving the old one unchanged.
 pub fn recover_quorum(
     config: &Config,
     remains: &Remains,
 ) -> Result<(Restored, PathBuf), BootError> {
     let data_dir = &config.node.data_dir;
-    // The operator may have taken long to confirm.
+    // Read the store again in case the node ran while the operator was confirming.
     let remains = match read_remains(config, remains.plan)? {
         now if now.last == remains.last => now,
         _ => {

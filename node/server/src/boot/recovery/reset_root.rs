@@ -1,7 +1,7 @@
-//! Replaces the root API key when a user who can write to the data directory asks for it.
+//! Replaces the root API key at the request of a user with write access to the data directory.
 //!
-//! `curfew api-keys reset-root` writes a request there, and the node that runs there processes it.
-//! The file contains only the hash of the key, but has the permissions of a secret.
+//! `curfew api-keys reset-root` writes a request file, which the node processes. The file contains
+//! only the key's hash, but has the same permissions as a secret file.
 
 use crate::config::{Secret, keep_secret_again, read_request};
 use curfew_consensus::raft::Cluster;
@@ -18,10 +18,9 @@ const LOG_TARGET: &str = "curfew_node::boot::reset_root";
 
 /// The name of the request file in the data directory.
 const RESET_ROOT_FILE: &str = "reset-root";
-/// Milliseconds between two checks for a request.
 const CHECK_INTERVAL_MS: u64 = 500;
 
-/// A request for a new root API key, in a data directory.
+/// A root API key reset request stored in the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResetRootRequest {
     path: PathBuf,
@@ -30,7 +29,7 @@ pub struct ResetRootRequest {
 }
 
 impl ResetRootRequest {
-    /// Writes a request and replaces an earlier one; the request is durable when this returns.
+    /// Durably writes a request, replacing any earlier one.
     ///
     /// # Errors
     /// The data directory cannot be written.
@@ -50,7 +49,7 @@ impl ResetRootRequest {
     /// Reads the request, if there is one.
     ///
     /// # Errors
-    /// The file does not have the format of [`Self::leave`], or other users could have written it.
+    /// Fails if the file is malformed or other users could have written it.
     pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
         let path = data_dir.join(RESET_ROOT_FILE);
         let Some(text) = read_request(&path)? else {
@@ -61,7 +60,7 @@ impl ResetRootRequest {
         Ok(Some(Self { path, key }))
     }
 
-    /// Whether the request is still there. The node removes it when the new key is in force.
+    /// Whether the request file still exists. The node removes it once the new key takes effect.
     #[must_use]
     pub fn is_pending(&self) -> bool {
         self.path.exists()
@@ -90,7 +89,7 @@ fn parse(hex: &str) -> Option<SecretHash> {
     Some(SecretHash(hash))
 }
 
-/// Handles the requests on this node, until it stops.
+/// Polls for requests until the node stops.
 pub(crate) async fn watch(cluster: Cluster, data_dir: PathBuf) {
     let mut said = String::new();
     loop {

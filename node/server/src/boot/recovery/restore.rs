@@ -23,58 +23,57 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "curfew_node::boot::restore";
 
-/// The file in a restored data directory that tells the first start what to write to the log about
-/// the restore.
+/// Stores the details of a restore until the node logs them on its first start.
 const RESTORED_FILE: &str = "restored.json";
 
-/// A new cluster, as `curfew restore` reports it.
+/// The outcome of `curfew restore`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Restored {
-    /// Its id.
+    /// The new cluster's ID.
     pub cluster: ClusterId,
-    /// How many sessions of the backup were active. They have ended, unless they were to be kept.
+    /// The backup's active sessions, whether or not the restore retained them.
     pub sessions: Census,
-    /// Where the root API key is, if the settings have the right one.
+    /// The location of the root API key, if this node has the correct one.
     pub root_key: Option<String>,
-    /// The encrypted values. The first cluster secret encrypts all that could be decrypted.
+    /// Counts of encrypted values. Those that could be decrypted are rewrapped with the first
+    /// cluster secret.
     pub encrypted: Vec<EncryptedCount>,
-    /// What has become of the CA.
     pub ca: RestoredCa,
-    /// The names of the webhooks. They are paused.
+    /// The names of the restored webhooks, which start out paused.
     pub webhooks: Vec<String>,
-    /// How many plain values stay; `None` if the backup had none.
+    /// The number of non-session values retained, or `None` if the backup had none.
     pub plain_values: Option<u64>,
 }
 
-/// What has become of the CA of the old cluster. It stays if possible, because clients trust it.
+/// What happened to the old cluster's CA. It is retained if possible, because clients trust it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RestoredCa {
-    /// The old cluster had none.
+    /// The old cluster had no CA.
     Absent,
-    /// The CA with this name stays.
+    /// The named CA was retained.
     Kept(String),
-    /// Its key cannot be decrypted, so it is deleted.
+    /// The CA was deleted because its key cannot be decrypted.
     Lost,
 }
 
-/// What stays of the old cluster, besides its policy and its API keys.
+/// The state that a restore retains in addition to the policy and API keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeptState {
-    /// Nothing: every session ends.
+    /// Every session is revoked.
     Nothing,
     /// The sessions that had not ended by this time.
     Sessions(Timestamp),
-    /// All sessions and the signing keys, also those that were revoked or withdrawn since.
+    /// All sessions and signing keys, including those revoked or withdrawn since.
     Everything,
-    /// All sessions and the signing keys. The state lacks only entries that no member has applied. The
-    /// old cluster had reached this time.
+    /// All sessions and signing keys, from a state that includes every applied entry. Contains the
+    /// old cluster's latest time.
     Applied(Timestamp),
 }
 
-/// Checks that a store can be created in the data directory of these settings. Changes nothing.
+/// Checks that a store can be created in the data directory, without modifying it.
 ///
 /// # Errors
-/// The directory has a store, or other files.
+/// Fails if the directory already contains a store or other files.
 pub fn can_restore(config: &Config) -> Result<(), BootError> {
     check_owner(&config.node.data_dir)?;
     Ok(check_vacant(&config.node.data_dir)?)
@@ -82,11 +81,11 @@ pub fn can_restore(config: &Config) -> Result<(), BootError> {
 
 /// Creates the data directory of a new cluster with this node as its only member.
 ///
-/// The backup does not say which sessions were revoked after it was made. So only the caller can
-/// know what may be kept. `prepare` puts files into the directory, so that no store lacks them.
+/// The caller decides what is safe to retain, because a backup doesn't include later revocations.
+/// `prepare` adds files to the directory before the store is created.
 ///
 /// # Errors
-/// The data directory cannot be written. Then there is no store.
+/// Fails if the data directory cannot be written, in which case no store is created.
 pub fn restore(
     config: &Config,
     found: NodeSecrets,
@@ -105,8 +104,7 @@ pub fn restore(
     begin_cluster(config, found, point.state, origin, kept, prepare)
 }
 
-/// Creates the data directory of a new cluster that begins with an earlier state, with this node as
-/// its only member.
+/// Creates the data directory of a new single-node cluster from an existing state.
 pub(crate) fn begin_cluster(
     config: &Config,
     found: NodeSecrets,
@@ -227,7 +225,6 @@ fn keep_ca(secrets: &SecretRing, state: &mut State) -> RestoredCa {
     RestoredCa::Lost
 }
 
-/// The entry in the audit log of the new cluster.
 fn record(origin: &Origin, kept: KeptState, now: Timestamp) -> AuditRecord {
     let sessions = match kept {
         KeptState::Nothing => "every session has ended".to_owned(),
@@ -258,7 +255,7 @@ fn record(origin: &Origin, kept: KeptState, now: Timestamp) -> AuditRecord {
     }
 }
 
-/// Checks that the cluster secrets open the signing keys of the state, if they stay.
+/// Checks that the cluster secrets can decrypt the signing keys, if those are retained.
 fn can_sign(found: &NodeSecrets, state: &State, kept: KeptState) -> Result<(), BootError> {
     let (flag, otherwise) = match kept {
         KeptState::Nothing | KeptState::Sessions(_) => return Ok(()),
@@ -279,7 +276,7 @@ fn can_sign(found: &NodeSecrets, state: &State, kept: KeptState) -> Result<(), B
     )))
 }
 
-/// Decrypts a backup with these secrets or the passphrase, and reads all of it. `path` is its file.
+/// Decrypts the backup at `path` with the cluster secrets or the passphrase, and loads its state.
 ///
 /// # Errors
 /// The backup cannot be decrypted, or this release cannot read its rows.
@@ -299,7 +296,7 @@ pub fn read_backup(
     let key = BackupKey::derive(backup.header(), secrets::given(found)?.as_ref(), passphrase)
         .map_err(|error| refuse(&error))?;
     let content = backup.content(key).map_err(|error| refuse(&error))?;
-    // Errors of the snapshot name the file themselves.
+    // Snapshot errors already include the path.
     let damaged = |error: StoreError| BootError::Restore(error.to_string());
     let unusable = |error: LoadError| refuse(&format!("cannot be used: {error}"));
     let (meta, rows) = read_snapshot(content, path).map_err(damaged)?;
@@ -313,10 +310,10 @@ pub fn read_backup(
         .map_err(unusable)
 }
 
-/// Counts the encrypted values of a backup, and those that these secrets do not open.
+/// Counts a backup's encrypted values, and how many of them the secrets cannot decrypt.
 ///
 /// # Errors
-/// The secrets cannot be used.
+/// Fails if the secrets are invalid.
 pub fn count_encrypted(
     found: &NodeSecrets,
     state: &State,
@@ -325,15 +322,15 @@ pub fn count_encrypted(
     Ok(rewrap::count(secrets::given(found)?.as_ref(), read))
 }
 
-/// Where the first state of a new cluster comes from.
+/// The source of a new cluster's initial state.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// The command that begins the new cluster.
+    /// The CLI command that creates the cluster.
     #[serde(skip)]
     pub(crate) command: &'static str,
-    /// The backup or the node, in words.
+    /// A description of the source backup or node.
     pub(crate) from: String,
-    /// The cluster time of that state.
+    /// The cluster time of the source state.
     pub(crate) made_at: String,
     /// Whether the new cluster is a restore drill.
     #[serde(skip)]
@@ -343,17 +340,16 @@ pub(crate) struct Origin {
     pub(crate) replaces: Vec<ClusterId>,
 }
 
-/// What the first start of a restored node says in its log.
+/// The details that a restored node logs on its first start.
 #[derive(Serialize, Deserialize)]
 struct RestoreNote {
-    /// The id of the new cluster. A restore that failed may leave a note of a cluster that does not
-    /// exist.
+    /// The new cluster's ID. A failed restore may leave a marker for a cluster that doesn't exist.
     cluster: String,
     origin: Origin,
     keeps_sessions: bool,
-    /// The time until which an export lists the ended sessions.
+    /// The time up to which revocations are known.
     exported_until: Option<String>,
-    /// Whether the state lacks only entries that no member has applied.
+    /// Whether entries were dropped because no member could apply them.
     #[serde(default)]
     drops_entries: bool,
 }
@@ -367,7 +363,7 @@ impl RestoreNote {
     }
 }
 
-/// Writes the audit line of a restore to the log, once. `cluster` is the cluster of the store.
+/// Logs the audit message for a restore, once. `cluster` is the store's cluster ID.
 pub(crate) fn audit(data_dir: &Path, cluster: Option<ClusterId>) {
     let path: PathBuf = data_dir.join(RESTORED_FILE);
     let Ok(text) = std::fs::read(&path) else {

@@ -14,13 +14,12 @@ use std::path::Path;
 /// If a full backup is this much newer than the archive, archiving had stopped.
 const ARCHIVE_AGE_MAX_MS: u64 = 10_000;
 
-/// A state to restore, and what is known about it.
+/// A state to restore, with its metadata.
 pub struct RestorePoint {
-    /// The state.
     pub state: State,
-    /// The last log entry that it contains.
+    /// The last log entry included in the state.
     pub position: Position,
-    /// Its time. A state from an archive contains every write acknowledged before this time.
+    /// The state's timestamp. An archived state contains every write acknowledged before it.
     pub at: Timestamp,
     /// The time up to which revocations are known. If `None`, sessions cannot be kept safely.
     pub revocations_until: Option<Timestamp>,
@@ -31,7 +30,6 @@ pub struct RestorePoint {
 }
 
 impl RestorePoint {
-    /// The state in a full backup.
     #[must_use]
     pub fn from_backup(header: &BackupHeader, state: State) -> Self {
         Self {
@@ -44,7 +42,7 @@ impl RestorePoint {
         }
     }
 
-    /// The latest state in a cluster's archive, verified by its digest.
+    /// Loads the latest state from a cluster's archive and verifies its digest.
     ///
     /// # Errors
     /// The archive is incomplete or cannot be read.
@@ -101,7 +99,7 @@ impl RestorePoint {
     /// Applies a file written by `curfew revocations export`.
     ///
     /// # Errors
-    /// The export is damaged, or does not continue this state.
+    /// Fails if the export is corrupt or doesn't cover this state's position.
     pub fn apply_export(&mut self, export: &Path) -> Result<(), BootError> {
         let now = self.now();
         let later = end_exported(&mut self.state, self.position, export, now)?;
@@ -195,8 +193,8 @@ impl RestorePoint {
         });
     }
 
-    /// Two related clusters accept the sessions and API keys from before their fork, so a
-    /// revocation in either of them must hold.
+    /// Related clusters both accept the sessions and API keys from before their fork, so
+    /// revocations from either must be honored.
     fn apply_relative(
         &mut self,
         destination: &Destination,

@@ -7,11 +7,8 @@ use crate::config::{Config, Listen};
 use curfew_platform::open_files::WORKERS_MAX;
 use std::collections::BTreeSet;
 
-/// The most names in `redis.user_fields`.
 const USER_FIELDS_MAX: usize = 16;
-/// The maximum length of a name in `redis.user_fields`, in bytes.
 const USER_FIELD_MAX_BYTES: usize = 128;
-/// The most names in `sentinel.names`.
 const SENTINEL_NAMES_MAX: usize = 16;
 
 impl ConfigCheck<'_> {
@@ -150,8 +147,7 @@ impl ConfigCheck<'_> {
         }
     }
 
-    /// Whether the listener has a certificate. A certificate without a key, or a key without a
-    /// certificate, is refused.
+    /// Checks that the certificate and key are set together. Returns whether either is set.
     fn certificate(&mut self, section: &str, certificate: bool, private_key: bool) -> bool {
         if certificate != private_key {
             let (set, missing) = if certificate {
@@ -303,8 +299,8 @@ impl ConfigCheck<'_> {
                 ),
             );
         }
-        // A list for all machines may name this one too. So may the list of a member that took over
-        // another's address.
+        // The list may include this node if all machines share it, or if this node took over
+        // another member's address.
         let names_only_this = !cluster.join.is_empty()
             && cluster
                 .join

@@ -1,4 +1,4 @@
-//! Checks the settings: the range of each value, and the rules between several settings.
+//! Validates value ranges and constraints between settings.
 
 mod addresses;
 
@@ -11,7 +11,7 @@ use curfew_model::domain::check_issuer;
 use curfew_platform::open_files::WORKERS_MAX;
 use std::ops::RangeInclusive;
 
-/// Returns all problems of `config`. `source_of` returns the origin of a key's value.
+/// Returns all problems in `config`. `key_source` describes where a key was set.
 pub(super) fn problems(config: &Config, source_of: &dyn Fn(&str) -> String) -> Vec<SettingProblem> {
     let mut check = ConfigCheck {
         source_of,
@@ -113,7 +113,7 @@ impl ConfigCheck<'_> {
         self.within("feed.heartbeat_ms", config.feed.heartbeat_ms, 50..=10_000);
     }
 
-    /// `curfew-model` has these rules, because the admin API checks policies too.
+    /// The rules live in `curfew-model` because the admin API also validates policies.
     fn policy(&mut self, config: &Config) {
         for broken in config
             .policy

@@ -15,25 +15,23 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "flags.toml";
 
-/// The values of the flags. `None` leaves a kept value as it is.
+/// Flags that persist across restarts. `None` leaves the saved value unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct KeptFlags {
-    /// `--tls`.
     pub tls: Option<bool>,
-    /// `--redis`.
     pub redis: Option<bool>,
-    /// `--advertise`. It says where the other flags open their listeners, and is kept only with them,
+    /// Determines where the `tls` and `redis` listeners bind. Saved only with one of those flags,
     /// or after a restore.
     pub advertise: Option<String>,
 }
 
 impl KeptFlags {
-    /// The file of a data directory, if it exists.
+    /// Returns the path of the flags file, if it exists.
     pub(in crate::config) fn file_in(data_dir: &Path) -> Option<PathBuf> {
         Some(data_dir.join(FILE)).filter(|path| path.exists())
     }
 
-    /// Writes the values over the kept ones, durably and atomically. Writes only if they differ.
+    /// Merges these flags into the saved ones. Any change is written durably and atomically.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -43,7 +41,7 @@ impl KeptFlags {
         self.write(&before, has_address_alone, data_dir)
     }
 
-    /// Like [`Self::keep`], but keeps `--advertise` also without another flag.
+    /// Like [`Self::save`], but saves `--advertise` even if no other flag is set.
     ///
     /// # Errors
     /// The file cannot be read or written.
@@ -74,7 +72,7 @@ impl KeptFlags {
         settings.focus("node").extract().map_err(io::Error::other)
     }
 
-    /// `None` if there is nothing to keep.
+    /// Returns `None` if there is nothing to save.
     fn to_text(&self, keeps_address: bool) -> Option<String> {
         let mut lines = String::new();
         for (key, value) in [("tls", self.tls), ("redis", self.redis)] {
@@ -99,8 +97,8 @@ mod tests {
     use crate::config::{Config, Flags};
     use std::path::Path;
 
-    /// Loads the settings and keeps the flags, as a start does. Returns where `redis` and the
-    /// Sentinel listen.
+    /// Simulates startup by loading the settings and saving the flags. Returns the Redis and
+    /// Sentinel listen addresses.
     fn start(data_dir: &Path, flags: Flags, settings: &[(&str, &str)]) -> String {
         let flags = Flags {
             data_dir: Some(data_dir.to_owned()),

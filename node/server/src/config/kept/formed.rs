@@ -1,4 +1,4 @@
-//! The files that a node writes about its cluster, next to its store.
+//! Cluster metadata files in the data directory.
 //!
 //! `formed.json` contains the cluster's properties. It lets `curfew config check` validate the
 //! settings while the node is running, and tells a restarted node the releases of members that are
@@ -23,20 +23,20 @@ use std::path::{Path, PathBuf};
 
 const FORMED_FILE: &str = "formed.json";
 
-/// The values that no setting can change after the cluster has formed.
+/// Properties of an existing cluster that settings cannot override.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Formed {
-    /// The id of the node that owns the data directory.
+    /// The node that owns the data directory.
     pub node_id: NodeId,
-    /// The issuers of the cluster's JWTs: the current one, then the earlier ones.
+    /// The current JWT issuer, followed by earlier ones.
     pub issuers: Vec<String>,
     /// The JWT `aud` for sessions that do not specify an audience.
     pub default_audience: String,
-    /// The newest peer protocol that each other member has announced to this node. Files of earlier
-    /// releases lack it.
+    /// The newest peer protocol that each other member has announced. Missing in files from earlier
+    /// releases.
     #[serde(default)]
     pub member_protocols: BTreeMap<NodeId, u32>,
-    /// The address of the peer listener of each member. Files of earlier releases lack it.
+    /// Each member's peer address. Missing in files from earlier releases.
     #[serde(default)]
     pub member_addresses: BTreeMap<NodeId, String>,
 }
@@ -67,10 +67,11 @@ impl Formed {
         }
     }
 
-    /// The settings that the node would get if it joined now; `None` if it is the only member.
+    /// Returns the settings that this node would receive if it joined now, or `None` if it is the
+    /// only member.
     fn joined(&self, with_own_address: bool) -> Option<Joined> {
         let advertise: NodeAddress = self.member_addresses.get(&self.node_id)?.parse().ok()?;
-        // The settings must not mix loopback addresses with others.
+        // Loopback and non-loopback addresses cannot be mixed.
         let others = self.member_addresses.iter().filter(|(id, address)| {
             **id != self.node_id && is_loopback(address) == advertise.is_loopback()
         });
@@ -85,14 +86,14 @@ impl Formed {
         })
     }
 
-    /// A member on another machine, which cannot reach this node at `own`, and its address.
+    /// Finds a remote member that cannot reach this node because `local_address` is loopback.
     fn out_of_reach(&self, own: &NodeAddress) -> Option<(&NodeId, &String)> {
         self.member_addresses.iter().find(|(id, address)| {
             **id != self.node_id && own.is_loopback() && !is_loopback(address)
         })
     }
 
-    /// `None` if the data directory has no readable file of this kind.
+    /// Returns `None` if the file is missing or unreadable.
     #[must_use]
     pub fn read(data_dir: &Path) -> Option<Self> {
         serde_json::from_str(
@@ -103,13 +104,12 @@ impl Formed {
 }
 
 impl Config {
-    /// Why services may not find the public keys: the issuer is a plain http URL of this machine,
-    /// but clients reach `api` with HTTPS. `issuer` is that of the cluster; `None` before it has
-    /// formed.
+    /// Warns if the issuer is a loopback HTTP URL while clients use HTTPS, because services could
+    /// not fetch the public keys. `issuer` is `None` until the cluster has formed.
     #[must_use]
     pub fn issuer_warning(&self, issuer: Option<&str>) -> Option<String> {
         let has_tls = self.api_certificate().is_some() || self.api.behind_tls_proxy;
-        // A node that joins gets the issuer of its cluster.
+        // A joining node inherits its cluster's issuer.
         if !has_tls || (issuer.is_none() && !self.cluster.join.is_empty()) {
             return None;
         }
@@ -119,7 +119,8 @@ impl Config {
             "set cluster.issuer"
         };
         let issuer = issuer.map_or_else(|| self.issuer_at_init(), str::to_owned);
-        // Containers set `behind_tls_proxy` for a port that only their machine reaches, and choose this issuer.
+        // Containers use this issuer deliberately, and set `behind_tls_proxy` for a port that only
+        // the host can reach.
         if self.api_certificate().is_none() && self.cluster.issuer.as_ref() == Some(&issuer) {
             return None;
         }
@@ -144,10 +145,10 @@ impl Config {
         )
     }
 
-    /// Checks that the settings fit the data directory.
+    /// Checks the settings against the metadata in the data directory.
     ///
     /// # Errors
-    /// Each setting with which the node would not start, or could not take part in its cluster.
+    /// Returns each setting that would prevent the node from starting or rejoining its cluster.
     pub fn fits_data_dir(&self) -> Result<(), ConfigError> {
         let Some(formed) = Formed::read(&self.node.data_dir) else {
             return Ok(());
@@ -215,12 +216,11 @@ impl Config {
 
 const JOINED_FILE: &str = "joined.toml";
 
-/// The id and the addresses of a node that has joined.
+/// The ID and addresses that a node received when it joined.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Joined {
-    /// The id of the node.
     pub node_id: NodeId,
-    /// The peer address that the members use for this node; `None` if its settings name it.
+    /// This node's peer address, or `None` if it is configured elsewhere.
     pub advertise: Option<NodeAddress>,
     /// The peer addresses of other members.
     pub members: Vec<NodeAddress>,
@@ -264,7 +264,7 @@ pub(in crate::config) fn is_joined_file(source: &str) -> bool {
     source.ends_with(&format!("/{JOINED_FILE}"))
 }
 
-/// Reads the settings of a node that has joined; `None` for other nodes.
+/// Reads the join settings, if any.
 pub(in crate::config) fn layer(
     data_dir: &Path,
 ) -> Result<Option<(PathBuf, figment::providers::Data<Toml>)>, ConfigError> {
@@ -390,7 +390,7 @@ mod tests {
             ),
             ("10.0.1.1:7402", "10.0.1.2:7402")
         );
-        // The other nodes in a list of peers replace the members in the data directory.
+        // `cluster.peers` overrides the saved member addresses.
         let peer =
             |id| format!("{{ id = {id}, peer = '10.0.2.{id}:7402', api = '127.0.0.1:7400' }}");
         let config = load(
@@ -404,7 +404,7 @@ mod tests {
             ),
             ("10.0.2.1:7402", "10.0.2.2:7402")
         );
-        // This machine has taken over the address of the other one.
+        // This machine has taken over the other member's address.
         assert_eq!(
             load(dir.path(), "[node]\nadvertise = '10.0.1.2'")
                 .peer_address()

@@ -11,12 +11,12 @@ use std::fs::{File, remove_file};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The file of one data directory.
+/// The `.member` file next to a data directory.
 #[derive(Clone, Debug)]
 pub struct MemberFile(PathBuf);
 
 impl MemberFile {
-    /// `None` if the data directory is the root of a file system.
+    /// Returns `None` if the data directory is the file system root.
     #[must_use]
     pub fn in_data_dir(data_dir: &Path) -> Option<Self> {
         let data_dir = std::path::absolute(data_dir).ok()?;
@@ -25,14 +25,13 @@ impl MemberFile {
         Some(Self(data_dir.with_file_name(name)))
     }
 
-    /// Where the file is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// Notes the cluster of this machine. `None`: it belongs to no cluster with other nodes.
-    /// Changes only what differs.
+    /// Records this machine's membership in a multi-node cluster, or clears it if `member` is
+    /// `None`. Writes only on change.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -46,8 +45,7 @@ impl MemberFile {
                 file.write_all(text.as_bytes())?;
                 file.sync_all()
             }
-            // The service of the Debian package cannot delete the file, and an empty one says the
-            // same.
+            // The Debian service cannot delete the file, so fall back to emptying it.
             None if self.text().is_some_and(|text| !text.is_empty()) => {
                 remove_file(&self.0).or_else(|_| File::create(&self.0).map(|_| ()))
             }
@@ -61,7 +59,7 @@ impl MemberFile {
 }
 
 impl Config {
-    /// Checks that this node does not lose its place in a cluster by forming a new one.
+    /// Prevents a member whose data is missing from forming a new cluster.
     ///
     /// # Errors
     /// The node would form a new cluster, but this machine already belongs to one.

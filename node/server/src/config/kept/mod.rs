@@ -1,4 +1,4 @@
-//! The files in which a node saves settings for its next start.
+//! Settings that a node persists across restarts.
 
 pub(super) mod flags;
 pub(super) mod formed;

@@ -1,17 +1,17 @@
 //! Parses cluster secrets.
 //!
-//! Secrets are separated by newlines, spaces, or commas. A byte-order mark, quotes, `NAME=`, and
-//! invisible characters around a secret are not part of it. Earlier releases did treat them as part
-//! of the secret, so such input yields both versions: first the bare secrets, then the secrets as
-//! earlier releases read them. Input that an earlier release accepted is never rejected.
+//! Secrets are separated by newlines, spaces, or commas. Byte-order marks, quotes, `NAME=`, and
+//! invisible characters are stripped. Earlier releases treated them as part of the secret, so such
+//! input yields the cleaned secrets followed by their legacy forms. Input that an earlier release
+//! accepted is never rejected.
 
 use super::secret_value::Secret;
 use crate::config::text_file::{bare, decode, line_at};
 use curfew_crypto::secret::{SECRET_MIN_BYTES, SECRETS_MAX};
 
-/// The advice in every error.
+/// Appended to error messages.
 const REMEDY: &str = "`curfew secret new` creates a valid one";
-/// The line lengths at which `openssl` and `base64` wrap their output, characters.
+/// The line lengths at which `openssl` and `base64` wrap their output.
 const CUT_AT: [usize; 2] = [64, 76];
 
 /// Parsed cluster secrets and a warning for the operator. The first secret is used for encryption.
@@ -21,7 +21,7 @@ pub(crate) struct ClusterSecrets {
     pub(crate) warning: Option<String>,
 }
 
-/// Reads 1 to [`SECRETS_MAX`] secrets. An error never quotes a secret.
+/// Parses 1 to [`SECRETS_MAX`] secrets. Errors never include a secret.
 pub(crate) fn read(bytes: &[u8]) -> Result<ClusterSecrets, String> {
     let (mut secrets, warning) = match (read_bare(bytes), read_as_released(bytes)) {
         (Ok(bare), None) => (bare.secrets, bare.warning),
@@ -41,9 +41,8 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ClusterSecrets, String> {
     })
 }
 
-/// Combines both versions. The bare secrets come first and encrypt. The secrets as earlier releases
-/// read them are still needed: they decrypt existing data, and nodes with earlier releases use
-/// them.
+/// Puts the cleaned secrets first so that they are used for encryption. The legacy forms are still
+/// needed for existing data and for peers on earlier releases.
 fn combine_versions(bare: BareSecrets, released: Vec<String>) -> (Vec<String>, Option<String>) {
     let more: Vec<_> = released
         .iter()
@@ -81,7 +80,7 @@ fn read_as_released(bytes: &[u8]) -> Option<Vec<String>> {
 
 struct BareSecrets {
     secrets: Vec<String>,
-    /// Descriptions of what was removed around the secrets.
+    /// Describes the text stripped from the secrets.
     removed: String,
     warning: Option<String>,
 }
@@ -116,7 +115,7 @@ fn read_bare(bytes: &[u8]) -> Result<BareSecrets, String> {
     })
 }
 
-/// The secret in the output of `curfew secret new --json`.
+/// Extracts the secret from the output of `curfew secret new --json`.
 fn in_json(text: &str) -> Option<String> {
     let object: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
     object.get("secret")?.as_str().map(str::to_owned)
@@ -192,7 +191,7 @@ fn describe(wrong: &SecretFault, text: &str, secrets: &[String]) -> String {
     }
 }
 
-/// Warns about secrets that are valid but perhaps a mistake.
+/// Returns a warning for secrets that are valid but suspicious.
 fn warning(secrets: &[String]) -> Option<String> {
     if is_cut_into_lines(secrets) {
         return Some(format!(
@@ -206,8 +205,7 @@ fn warning(secrets: &[String]) -> Option<String> {
     beyond_ascii.then(|| format!("contains non-ASCII characters, which programs encode in different ways, but every node needs the same bytes: {REMEDY}"))
 }
 
-/// Whether this looks like base64 that `openssl` or `base64` wrapped: lines of equal length, and a
-/// last one that is not longer.
+/// Whether the secrets look like a single base64 value wrapped across lines.
 fn is_cut_into_lines(secrets: &[String]) -> bool {
     let [full @ .., last] = secrets else {
         return false;
@@ -260,8 +258,7 @@ mod tests {
         }
     }
 
-    /// Nodes with earlier releases use the second version, and signing keys may be encrypted under
-    /// it.
+    /// Earlier releases use the legacy form, and signing keys may be encrypted with it.
     #[test]
     fn surrounded_secret_is_held_in_both_readings() {
         for text in [
@@ -347,8 +344,7 @@ mod tests {
         assert!(read(&[0xfc; 40]).unwrap_err().contains("line 1"));
     }
 
-    /// The two lines of `openssl rand -base64 96` look like two secrets of
-    /// `openssl rand -base64 48`.
+    /// The output of `openssl rand -base64 96` is indistinguishable from two 48-byte secrets.
     #[test]
     fn wrapped_secret_stays_a_list_of_secrets() {
         let (first, second) = ("Kg".repeat(32), "bg".repeat(32));
@@ -363,8 +359,8 @@ mod tests {
             let _ = read(&bytes);
         }
 
-        /// Every secret that an earlier release read is still available, and the first of them,
-        /// perhaps bare, encrypts.
+        /// Every legacy secret remains available, and the first one, possibly cleaned, still
+        /// encrypts.
         #[test]
         fn released_secrets_stay(parts in prop::collection::vec("[\"'\u{feff}\u{200b}\u{201c}=A-Z]{0,3}[A-Za-z0-9+/=\u{e4}]{20,40}[\"'\u{201d}]{0,2}", 1..5),
             between in "[\\n, \u{a0}]{1,2}")

@@ -18,29 +18,26 @@ use std::io;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::Path;
 
-/// The file in the data directory with the cluster secret of a node that generated its own.
+/// Stores a generated cluster secret in the data directory.
 pub const CLUSTER_SECRET_FILE: &str = "cluster.secret";
-/// The file in the data directory with the root API key of a node that generated its own.
+/// Stores a generated root API key in the data directory.
 pub const ROOT_KEY_FILE: &str = "root.key";
 
-/// The environment variable with the cluster secrets, separated by spaces or commas.
+/// Contains the cluster secrets, separated by spaces or commas.
 pub const CLUSTER_SECRET_VARIABLE: &str = "CURFEW_CLUSTER_SECRET";
-/// The environment variable with the root API key.
 const ROOT_KEY_VARIABLE: &str = "CURFEW_ROOT_KEY";
 
-/// The secrets of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSecrets {
-    /// The cluster secrets. The first one encrypts; all of them decrypt. Empty on a new node with a
-    /// cluster of its own, which then generates one in [`CLUSTER_SECRET_FILE`].
+    /// The first secret encrypts, and any of them can decrypt. Empty on a new standalone node,
+    /// which generates [`CLUSTER_SECRET_FILE`].
     pub cluster: Vec<Secret>,
-    /// The root API key. `None` if there is none yet; then the node that forms the cluster
-    /// generates one in [`ROOT_KEY_FILE`].
+    /// If `None`, the node that forms the cluster generates [`ROOT_KEY_FILE`].
     pub root_key: Option<Secret>,
     /// Warnings for the operator about the cluster secrets.
     pub warnings: Vec<SettingProblem>,
-    /// Set if the root API key has quotes or a name around it, which may be part of the key. No new
-    /// cluster should be formed with such a key.
+    /// Set if the root API key includes quotes or a `NAME=` prefix. Such a key is ambiguous and
+    /// must not be used for a new cluster.
     pub root_key_doubt: Option<SettingProblem>,
 }
 
@@ -191,11 +188,10 @@ impl Config {
     }
 }
 
-/// An API key extracted from a string.
 #[derive(Debug, PartialEq, Eq)]
 pub struct ApiKeyText {
     pub key: String,
-    /// Descriptions of what surrounds the key and was read as part of it.
+    /// Describes any surrounding text that was treated as part of the key.
     pub(crate) surrounded_by: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Reads files with a secret, and checks who can access them.
+//! Reads secret files and checks their permissions.
 
 use super::secret_value::Secret;
 use crate::config::SECRET_FILE_MAX_BYTES;
@@ -8,7 +8,6 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-/// Why a secret file is refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretFileError {
     #[error("cannot be read: {0}")]
@@ -25,13 +24,11 @@ pub(crate) enum SecretFileError {
     TooLarge,
 }
 
-/// The location of a secret file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SecretLocation {
-    /// The path is from the settings.
+    /// A path from the settings.
     Named,
-    /// The file is in the data directory. At its start, the node removes other users' access to its
-    /// files there.
+    /// A file in the data directory, whose permissions the node restricts at startup.
     DataDir,
 }
 
@@ -62,12 +59,12 @@ pub(crate) fn read_secret_file(
     }
 }
 
-/// Reads an operator's request from the data directory. `None` if there is no such file.
+/// Reads an operator's request file, if it exists.
 pub(crate) fn read_request(path: &Path) -> io::Result<Option<String>> {
     read_if_there(path, SecretLocation::Named)
 }
 
-/// Reads a secret from a file in the data directory. `None` if there is no such file.
+/// Reads a secret file in the data directory, if it exists.
 ///
 /// # Errors
 /// The file cannot be read, or other users can read it.
@@ -87,14 +84,13 @@ fn read_if_there(path: &Path, place: SecretLocation) -> io::Result<Option<String
     }
 }
 
-/// The permissions and the owner of a file.
+/// A file's permissions and ownership.
 struct FileAccess {
     mode: u32,
     user: u32,
     group: u32,
 }
 
-/// The user and the groups of this process.
 struct ProcessIdentity {
     user: u32,
     groups: Vec<u32>,
@@ -115,21 +111,21 @@ impl ProcessIdentity {
 }
 
 impl FileAccess {
-    /// Whether only its owner can access the file, or a group of this process that got access on
-    /// purpose.
+    /// Whether access is limited to the owner, or was deliberately granted to one of this process's
+    /// groups.
     fn is_private(&self, place: SecretLocation, process: &ProcessIdentity) -> bool {
         let is_for_our_group = self.mode & 0o007 == 0 && process.groups.contains(&self.group);
-        // An administrator, or Kubernetes with fsGroup, can give the process read access to a file
-        // of root through a group.
+        // An administrator or Kubernetes (fsGroup) may grant group read access to a root-owned
+        // file.
         let from_root = is_for_our_group && self.user == 0 && self.mode & 0o020 == 0;
-        // Kubernetes gives fsGroup access to all files of a volume at every start of the pod.
+        // Kubernetes grants fsGroup access to every file in a volume whenever the pod starts.
         let own = is_for_our_group && self.user == process.user && place == SecretLocation::DataDir;
         self.mode & 0o077 == 0 || from_root || own
     }
 }
 
-/// Removes other users' access to a file that belongs to the user of this process. Ignores a
-/// missing file and a link.
+/// Removes group and world access from a file owned by the current user. Ignores symlinks and
+/// missing files.
 ///
 /// # Errors
 /// The permissions cannot be changed.

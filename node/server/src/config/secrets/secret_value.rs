@@ -7,13 +7,11 @@ use std::fmt;
 pub struct Secret(String);
 
 impl Secret {
-    /// Wraps a secret text.
     #[must_use]
     pub fn new(text: String) -> Self {
         Self(text)
     }
 
-    /// The secret text.
     #[must_use]
     pub fn reveal(&self) -> &str {
         &self.0

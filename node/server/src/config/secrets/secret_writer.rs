@@ -8,15 +8,14 @@ use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// How much room a new file gets before there is a secret, bytes. An API key and a cluster secret
-/// are shorter.
+/// Space reserved in a new file, enough for any generated API key or cluster secret.
 const ROOM_BYTES: usize = 256;
 
-/// A file that is open for a secret. Open it before the step that makes the secret valid:
-/// afterwards, a wrong path, missing permissions or a full disk cannot lose the secret.
+/// An open file waiting to receive a secret. Open it before activating the secret, so that a bad
+/// path, missing permissions, or a full disk cannot lose the secret.
 ///
-/// The secret replaces the content in place. So the file keeps its owner, its permissions and its
-/// links, and the directory need not be writable. A new file that gets no secret is removed.
+/// The file is overwritten in place, which preserves its owner, permissions, and links, and works
+/// in a read-only directory. A new file is removed if nothing is written to it.
 #[derive(Debug)]
 pub struct SecretWriter {
     file: File,
@@ -26,7 +25,7 @@ pub struct SecretWriter {
 }
 
 impl SecretWriter {
-    /// Creates a file that only its owner can read, and reserves the room for a secret.
+    /// Creates a file that only its owner can read, and reserves space for a secret.
     ///
     /// # Errors
     /// The file exists or cannot be written.
@@ -92,14 +91,14 @@ impl SecretWriter {
         })
     }
 
-    /// The permissions of the file, if every user of the machine can read it.
+    /// Returns the file's mode if it is world-readable.
     #[must_use]
     pub fn mode_for_everybody(&self) -> Option<u32> {
         let mode = self.file.metadata().ok()?.mode() & 0o777;
         (mode & 0o004 != 0).then_some(mode)
     }
 
-    /// Writes the secret. It is durable when this returns.
+    /// Durably writes the secret.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -130,8 +129,7 @@ impl Drop for SecretWriter {
     }
 }
 
-/// Writes a secret to a new file that only its owner can read. The file is durable when this
-/// returns.
+/// Durably writes a secret to a new file that only its owner can read.
 ///
 /// # Errors
 /// The file already exists or cannot be written.
@@ -139,11 +137,11 @@ pub fn keep_secret(path: &Path, secret: &Secret) -> io::Result<()> {
     SecretWriter::new_file(path)?.write(secret)
 }
 
-/// Writes a file of the data directory, and atomically replaces an existing one. For a file that an
-/// operator names, use [`SecretWriter`].
+/// Atomically creates or replaces a file in the data directory. For a user-supplied path, use
+/// [`SecretWriter`].
 ///
 /// # Errors
-/// The file cannot be written; an existing file then stays unchanged.
+/// Fails if the file cannot be written, leaving any existing file unchanged.
 pub fn keep_secret_again(path: &Path, secret: &Secret) -> io::Result<()> {
     let mut part = path.as_os_str().to_owned();
     part.push(".part");
@@ -202,7 +200,7 @@ mod tests {
         std::fs::write(&file, "a-longer-secret-than-the-new-one\nwith a note\n").unwrap();
         std::os::unix::fs::symlink("file", &link).unwrap();
         std::fs::hard_link(&file, &hard_link).unwrap();
-        // Only root can give a file to another user.
+        // Changing the owner succeeds only as root.
         let _ = std::os::unix::fs::chown(&file, Some(4711), Some(4712));
         std::fs::set_permissions(&file, Permissions::from_mode(0o440)).unwrap();
         let before = std::fs::metadata(&file).unwrap();

@@ -1,6 +1,5 @@
-//! The leader's periodic work: expiring sessions, writing the pending endings of revoked sessions,
-//! deleting old records, rotating and retiring signing keys, and deleting private keys that no
-//! longer sign.
+//! The leader's periodic tasks: expiring sessions, finalizing revocations, deleting old records,
+//! rotating and retiring signing keys, and deleting unused private keys.
 
 use crate::actors::keys::successor;
 use crate::actors::proposer::Proposer;
@@ -18,14 +17,14 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::actors::duties";
 
-/// The most commands of one kind in one round. The next round does the rest; see [`DutyBacklog`].
+/// Maximum number of commands per task in one round. See [`Backlog`] for leftover work.
 const PER_ROUND_MAX: usize = 20;
 
-/// Returns the next command of one kind, or `None` if there is nothing to do. The number limits how
-/// many sessions the command may handle.
+/// Builds a task's next command for a given batch size, or returns `None` if there is nothing to
+/// do.
 type Next = fn(&dyn Proposer, u64) -> Option<Command>;
 
-/// The kinds of work, in the order in which they are done, and what it means if a round leaves some.
+/// The tasks in execution order, each with the urgency of its leftover work.
 const KINDS: [(PeriodicTask, Next, DutyBacklog); 6] = [
     (
         PeriodicTask::ContinueLogouts,
@@ -47,38 +46,36 @@ const KINDS: [(PeriodicTask, Next, DutyBacklog); 6] = [
     ),
 ];
 
-/// The work that a round has left.
+/// The urgency of the work left over after a round.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum DutyBacklog {
-    /// The next round may come after the usual pause: no work is left, or load does not add to it.
+    /// No work remains, or it does not grow with load, so the next round can run on schedule.
     CanWait,
-    /// Sessions expire as fast as they start. With one round a second, their records would pile up
-    /// until no session can start.
+    /// The next round must start immediately. Otherwise, expired sessions could pile up under load
+    /// until no new session can start.
     Grows,
 }
 
-/// The smallest limit of sessions per command, and the limit of the first command in a round. On a
-/// slow disk even smaller commands would not be faster.
+/// The minimum and initial number of sessions per command. Smaller batches are no faster on a slow
+/// disk.
 const LEAST_MAX: u64 = 250;
-/// Other writes wait while a command of the leader is applied. If a command takes longer than this,
-/// the next one is smaller.
+/// Applying a command blocks other writes, so the batch size shrinks if one takes longer than this.
 const SLOW: Duration = Duration::from_millis(50);
 
 /// Why a round stopped early. The messages are intended for operators.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DutyError {
-    /// The command was not done, or its outcome is unknown.
+    /// The command was not applied, or its outcome is unknown.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// `apply` refused the command.
     #[error("the cluster rejected a periodic command: {0:?}")]
     Refused(Refusal),
 }
 
-/// Runs one round: one command after the other. `before` is what the round before has left.
+/// Runs each enabled task, proposing one command at a time.
 ///
 /// # Errors
-/// The first command that fails ends the round.
+/// Stops at the first command that fails.
 pub(crate) async fn round(
     proposer: &dyn Proposer,
     ring: &Arc<SecretRing>,
@@ -90,8 +87,8 @@ pub(crate) async fn round(
         if disabled.contains(task) {
             continue;
         }
-        // Under load every command is slow, because it waits behind the starts. Small commands would
-        // then end fewer sessions than start meanwhile.
+        // Under load, every command is slow because it queues behind session starts. Shrinking the
+        // batches would then make expiry fall behind.
         let least = match before.min(rest) {
             DutyBacklog::CanWait => LEAST_MAX,
             DutyBacklog::Grows => SWEEP_ENTRY_MAX,
@@ -168,7 +165,7 @@ async fn rotate(proposer: &dyn Proposer, ring: &Arc<SecretRing>) -> Result<(), D
     }
 }
 
-/// The node that has received a logout from a provider may have failed before it had ended all sessions.
+/// Resumes a provider logout, in case the receiving node failed before revoking all its sessions.
 fn continue_logout(proposer: &dyn Proposer, _max: u64) -> Option<Command> {
     let is_unfinished = proposer.view().read().has_unfinished_logouts();
     is_unfinished.then_some(Command::ContinueLogout(()))

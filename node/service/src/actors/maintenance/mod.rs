@@ -1,6 +1,5 @@
-//! The maintenance actor, which runs periodic tasks. Once per second, it reports which sessions and
-//! API keys were used on this node, and writes this node's calls to the audit log. On the leader,
-//! it also runs the [`duties`].
+//! The maintenance actor. Once per second, it reports which sessions and API keys were used on this
+//! node and flushes the audit queue. On the leader, it also runs the [`leader_tasks`].
 
 pub(crate) mod duties;
 mod touches;
@@ -21,17 +20,16 @@ use touches::{TouchBatch, TouchReply, Touches, TouchesFull};
 
 const LOG_TARGET: &str = "curfew_api::actors::keeper";
 
-/// The time between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
 /// The maximum number of rounds to skip after a failure. The backoff starts at one round and
 /// doubles with each failure.
 const PAUSE_ROUNDS_MAX: u32 = 16;
 
-/// A session was seen.
+/// Queues a session's last-seen time.
 pub(super) struct NoteSeen {
     pub(super) rev: LogIndex,
     pub(super) at: Timestamp,
-    /// Receives the result when the last-seen time is committed or has failed.
+    /// Receives the result of the commit.
     pub(super) reply: Option<TouchReply>,
     pub(super) posted: Posted,
 }
@@ -40,37 +38,32 @@ impl Message for NoteSeen {
     type Result = ();
 }
 
-/// Starts a round now.
+/// Triggers a maintenance round immediately.
 pub(super) struct MaintenanceRound;
 
 impl Message for MaintenanceRound {
     type Result = ();
 }
 
-/// Writes the noted calls to the audit log now.
 pub(super) struct WriteAudit;
 
 impl Message for WriteAudit {
     type Result = ();
 }
 
-/// This node's maintenance actor.
 pub(super) struct Maintenance {
     shared: Arc<ActorContext>,
     touches: Touches,
-    /// Whether a proposal of last-seen times is in progress.
     touching: bool,
     /// Whether a full disk has been logged since last-seen times were last written.
     has_logged_full_disk: bool,
-    /// Whether a proposal of used API keys is in progress.
     noting: bool,
-    /// Whether the audit log is being written.
     auditing: bool,
     on_duty: bool,
     pause: Pause,
 }
 
-/// How many rounds the leader's duties pause after a failure.
+/// Exponential backoff for the leader tasks, measured in rounds.
 #[derive(Default)]
 struct Pause {
     left: u32,
@@ -78,7 +71,7 @@ struct Pause {
 }
 
 impl Pause {
-    /// Whether the duties are skipped in this round.
+    /// Counts down one round and returns whether to skip it.
     fn holds(&mut self) -> bool {
         let holds = self.left > 0;
         self.left = self.left.saturating_sub(1);
@@ -171,7 +164,7 @@ impl Maintenance {
         }
     }
 
-    /// Proposes the API keys that were used, unless a proposal is in progress.
+    /// Proposes the last-used times of API keys, unless a proposal is in progress.
     fn note_keys(&mut self, ctx: &mut Context<Self>) {
         if self.noting {
             return;
@@ -200,7 +193,7 @@ impl Maintenance {
         ctx.spawn(sent.into_actor(self).map(then));
     }
 
-    /// Writes the noted calls to the audit log, unless that is in progress.
+    /// Flushes the audit queue, unless a flush is in progress.
     fn write_audit(&mut self, ctx: &mut Context<Self>) {
         if self.auditing {
             return;

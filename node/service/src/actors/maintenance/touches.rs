@@ -6,19 +6,18 @@ use curfew_model::domain::{LogIndex, Timestamp};
 use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
-/// The most sessions whose last-seen time may be pending.
+/// Maximum number of sessions with a pending last-seen time.
 pub(crate) const PENDING_MAX: usize = 200_000;
-/// The most sessions in one log entry.
+/// Maximum number of sessions per log entry.
 pub(crate) const PER_ENTRY_MAX: usize = 10_000;
 
-/// Tells a waiting request that the last-seen time is committed or has failed.
+/// Sends the commit result to a waiting request.
 pub(crate) type TouchReply = oneshot::Sender<Result<(), ProposeError>>;
 
-/// There is no room for another session. Returns the reply channel.
+/// The queue is full. Hands the reply channel back to the caller.
 #[derive(Debug)]
 pub(crate) struct TouchesFull(pub(crate) Option<TouchReply>);
 
-/// The pending last-seen times.
 #[derive(Default)]
 pub(crate) struct Touches {
     seen: BTreeMap<LogIndex, Timestamp>,
@@ -32,8 +31,7 @@ pub(crate) struct TouchBatch {
 }
 
 impl Touches {
-    /// Notes that a session was seen. Keeps only the latest time. Sessions with a waiting request
-    /// are reported first.
+    /// Records a session's latest use. Sessions with a waiting request are committed first.
     pub(super) fn note(
         &mut self,
         rev: LogIndex,
@@ -55,12 +53,10 @@ impl Touches {
         self.seen.len()
     }
 
-    /// Whether a request waits for any of the sessions.
     pub(crate) fn urgent(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// Takes out the sessions for the next log entry; `None` if there are none.
     pub(crate) fn batch(&mut self) -> Option<TouchBatch> {
         let mut batch = TouchBatch {
             seen: Vec::new(),
@@ -89,8 +85,7 @@ impl TouchBatch {
         }
     }
 
-    /// Sends the result to the waiting requests. After a failure, the times are noted again as far
-    /// as there is room, without the requests.
+    /// Sends the result to the waiters. On failure, requeues as many last-seen times as fit.
     pub(crate) fn ended(self, ending: Result<(), ProposeError>, touches: &mut Touches) {
         for reply in self.waiting {
             let _ = reply.send(ending);

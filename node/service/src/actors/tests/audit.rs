@@ -1,4 +1,4 @@
-//! Tests of the queue of calls for the audit log.
+//! Tests for the audit queue.
 
 use super::*;
 use curfew_model::domain::AuditRecord;

@@ -1,4 +1,4 @@
-//! Tests of key rotation by the leader: at the right time, and only once.
+//! Tests for automatic signing key rotation.
 
 use super::*;
 use crate::actors::keys::successor;
@@ -15,7 +15,6 @@ impl House {
         *self.proposer.leads.lock().unwrap() = true;
     }
 
-    /// Runs one round of the leader's duties.
     async fn maintenance_duties(&self) {
         duties::round(
             &Shortcut(self.proposer.clone()),
@@ -191,8 +190,7 @@ async fn new_jwt_uses_the_successor_of_withdrawn_key() {
     assert_ne!(after.kid, before.kid);
 }
 
-/// A JWT can arrive in the slot after the slot was emptied, if its making began before. It must not
-/// be used.
+/// A JWT that was being signed during a key change can be stored after the slot is cleared.
 #[actix_rt::test]
 async fn jwt_left_by_old_key_is_not_reused() {
     let house = House::new();

@@ -1,4 +1,4 @@
-//! Tests of the actors with a real state. Commands are applied to it directly, without Raft.
+//! Actor tests that apply commands directly to a real state machine, without Raft.
 
 mod audit;
 mod keys;
@@ -39,7 +39,7 @@ const ONE_THREAD: ActorSettings = ActorSettings {
     ..SETTINGS
 };
 
-/// A cluster of one node in memory. It applies each command as soon as `gate` lets it pass.
+/// An in-memory, single-node cluster. Each proposal waits for a permit from `gate`.
 struct InMemory {
     state: StateWriter,
     now: Mutex<Timestamp>,
@@ -47,7 +47,6 @@ struct InMemory {
     fails: Mutex<Option<ProposeError>>,
     /// Commands to apply before the next patch or rotation, as if another node had sent them.
     first: Mutex<Vec<Command>>,
-    /// How many more commands may pass.
     gate: Arc<Semaphore>,
     commands: watch::Sender<Vec<Command>>,
     actors: Mutex<Option<Actors>>,
@@ -108,7 +107,7 @@ impl Proposer for Shortcut {
         let proposer = self.0.clone();
         async move {
             proposer.gate.acquire().await.unwrap().forget();
-            // Show the command only after its effects are visible.
+            // Publish the command only after its effects are visible.
             let fails = *proposer.fails.lock().unwrap();
             let ending =
                 fails.map_or_else(|| Ok(proposer.apply_after_others(command.clone())), Err);
@@ -191,7 +190,7 @@ impl House {
         }
     }
 
-    /// Asks for a JWT, as a caller that has just found the session active.
+    /// Requests a JWT for a session that is active at the current time.
     async fn jwt(&self, session: &Arc<Session>) -> Result<Minted, ActError> {
         let now = *self.proposer.now.lock().unwrap();
         self.actors.jwt(session, None, now).await
@@ -231,7 +230,7 @@ impl House {
             .unwrap()
     }
 
-    /// Waits until `enough` accepts the list of commands proposed so far.
+    /// Waits until the commands proposed so far satisfy `predicate`.
     async fn commands(&self, enough: impl Fn(&[Command]) -> bool) -> Vec<Command> {
         self.proposer
             .commands
@@ -280,7 +279,7 @@ fn start(number: u64, idle_timeout_ms: Option<u64>) -> Start {
     }
 }
 
-/// Computes a change that appends one letter to the session's only claim.
+/// Builds a patch that appends one character to the session's only claim.
 fn longer(present: &Session) -> Result<Patch, String> {
     let claims: serde_json::Value = serde_json::from_str(&present.claims).unwrap();
     let text = format!("{}x", claims["a"].as_str().unwrap_or_default());
@@ -297,7 +296,7 @@ fn longer(present: &Session) -> Result<Patch, String> {
 
 type HeldChange<'a> = futures::future::LocalBoxFuture<'a, Result<Done, PatchError<()>>>;
 
-/// Starts a change that blocks the thread of its session actor until the test releases it.
+/// Starts an update that blocks its actor's thread until the test releases it.
 fn hold<'a>(
     house: &'a House,
     session: &'a Arc<Session>,
@@ -319,7 +318,7 @@ fn hold<'a>(
 async fn waiting_callers_share_one_new_jwt() {
     let house = House::with(ONE_THREAD);
     let (session, other) = (house.started(), house.started());
-    // All callers wait while the thread of the actors is blocked.
+    // Block the actor thread so that all callers queue up.
     let (held, release) = hold(&house, &other);
     let mut waiting: Vec<_> = (0..100).map(|_| Box::pin(house.jwt(&session))).collect();
     assert!(
@@ -348,7 +347,7 @@ async fn waiting_callers_share_one_new_jwt() {
 #[actix_rt::test]
 async fn blocked_thread_delays_only_its_own_sessions() {
     let house = House::new();
-    // The ids follow each other, so the first and the fourth session have the same thread.
+    // Session IDs are sequential, so the first and fourth sessions share a thread.
     let [one, two, three, four] = [(); 4].map(|()| house.started());
     let (held, release) = hold(&house, &one);
     let mut waiting = Box::pin(house.jwt(&four));
@@ -417,7 +416,7 @@ async fn jwt_of_another_node_is_kept_and_remembered() {
     let (house, here) = (House::new(), House::new());
     let session = house.started();
     let theirs = house.jwt(&session).await.unwrap();
-    // `here` is another node of the same cluster, which has made no JWT for this session.
+    // `local` shares the signing keys but has not issued a JWT for this session.
     here.keys.store(house.keys.load_full());
     let session = here.started();
     let now = here.pass(1_000);
@@ -462,9 +461,8 @@ async fn jwt_of_another_node_is_kept_and_remembered() {
     );
 }
 
-/// A node checks the session, is paused, and continues. The node does not know yet which
-/// revocations came in the meantime. The JWT must expire before the cluster deletes such a
-/// revocation.
+/// A node that is paused after checking a session may miss its revocation. The JWT must still
+/// expire before the cluster deletes the revocation record.
 #[actix_rt::test]
 async fn g5_jwt_lifetime_counts_from_the_session_check() {
     let house = House::new();
@@ -704,8 +702,7 @@ async fn changes_beyond_turns_max_are_refused() {
     let house = House::new();
     house.proposer.gate.forget_permits(usize::MAX);
     let session = house.started();
-    // Its actor runs before the first change: a change that has to wake the actor may arrive after
-    // a later one.
+    // Start the actor first, because an update that has to start it may arrive out of order.
     house.jwt(&session).await.unwrap();
     let mut all: Vec<_> = (0..66)
         .map(|_| Box::pin(house.actors.patch(&session, None, longer)))
@@ -888,9 +885,9 @@ async fn only_the_leader_expires_sessions_and_deletes_records() {
 #[actix_rt::test]
 async fn backlog_of_expired_sessions_needs_no_further_round() {
     let house = House::new();
-    // One round ends at most 18,750 sessions.
+    // One round expires at most 18,750 sessions.
     for number in 1..=19_000 {
-        // The index of the ids expects their first bytes to differ.
+        // The session ID index expects the leading bytes to differ.
         let session_id = SessionId(u128::from(number).to_le_bytes());
         house.proposer.apply(Command::Start(Start {
             session_id,
@@ -917,7 +914,8 @@ async fn maintenance_pauses_after_failures() {
     *house.proposer.fails.lock().unwrap() = Some(NotDone::NoLeader.into());
     for _ in 0..40 {
         house.actors.maintenance_round().await;
-        // A round has ended when the next message is handled, because this cluster answers at once.
+        // The fake cluster responds immediately, so the round finishes before the next message is
+        // handled.
         house.actors.registry_round(house.now()).await;
     }
     let tried = house.proposer.commands.borrow().len();

@@ -12,11 +12,11 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// The reason in the record of the session and in the feed.
 const REASON: &str = "the session of the actor has ended";
 
 impl State {
-    /// Who acts in a new session. Refuses if the actor's own session has ended, or cannot act.
+    /// Resolves the actor of a new impersonation session. Fails if the actor's session has ended or
+    /// may not impersonate.
     pub(crate) fn actor(&self, entry: Entry, start: &Start) -> Result<Option<Actor>, Refusal> {
         let Some(asked) = &start.actor else {
             return Ok(None);
@@ -58,8 +58,8 @@ impl State {
         }
     }
 
-    /// The time beyond which a session cannot be extended, because of its identity provider or
-    /// because it is an impersonation session.
+    /// Returns the latest expiry allowed by the session's identity provider and by the
+    /// impersonation limits.
     #[must_use]
     pub fn latest_expiry(&self, session: &Session) -> Timestamp {
         let limit = self
@@ -74,14 +74,15 @@ impl State {
             .min(limit)
     }
 
-    /// Ends the sessions in which a user acts whose own session has this start index.
+    /// Revokes the impersonation sessions started from the session at `actor_rev`.
     pub(crate) fn end_acting(&mut self, entry: Entry, actor: LogIndex) {
         let acting = self.indexes.acting.range((actor, 0)..=(actor, u64::MAX));
         let revs = acting.map(|(_, rev)| *rev).collect();
         self.end_all_acting(entry, revs);
     }
 
-    /// The same for all own sessions that a cutoff covers. A wide revocation does not visit them.
+    /// Revokes the impersonation sessions whose actors are covered by a cutoff. Bulk revocations
+    /// need this because they don't process sessions individually.
     pub(crate) fn end_acting_of_covered(&mut self, entry: Entry) {
         let is_covered = |actor: LogIndex| {
             self.session_by_rev(actor)

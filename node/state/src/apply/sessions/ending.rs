@@ -1,6 +1,5 @@
-//! Writes a session's ending into its record and publishes revocations to the feed. Also revokes
-//! everything created or signed before a given entry, after a clock recovery, a restore, or a
-//! compromise.
+//! Marks sessions as ended and publishes revocations to the feed. Also revokes all existing
+//! sessions and JWTs after a clock recovery, restore, or compromise.
 
 use crate::apply::Entry;
 use crate::apply::keys::{begun, withdrawn};
@@ -15,7 +14,7 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// Revocations that are still to be appended to the rows of the current entry.
+/// Revocations buffered while the current entry is applied.
 #[derive(Clone, Default)]
 pub(crate) struct GatheredRevocations {
     retained: Vec<Revocation>,
@@ -23,8 +22,7 @@ pub(crate) struct GatheredRevocations {
 }
 
 impl State {
-    /// The session, if it exists and is active at the entry's time; otherwise the reason why it
-    /// cannot be changed.
+    /// Returns the session, or a rejection if it is not active at the entry's time.
     pub(crate) fn active(&self, entry: Entry, id: &SessionId) -> Result<Arc<Session>, Refusal> {
         let session = self.session(id).ok_or(Refusal::SessionNotFound(()))?;
         match self.ending_of(entry, &session) {
@@ -36,8 +34,8 @@ impl State {
         }
     }
 
-    /// How the session has ended by the entry's time, even if its record does not have the ending
-    /// yet.
+    /// Returns how the session ended, even if that is not recorded yet, or `None` if it is active
+    /// at the entry's time.
     pub(crate) fn ending_of(&self, entry: Entry, session: &Session) -> Option<Ending> {
         match self.session_status(session, entry.at) {
             SessionStatus::Active => None,
@@ -46,10 +44,10 @@ impl State {
         }
     }
 
-    /// Replaces the record of a session by a later one.
+    /// Replaces a session's record and updates the indexes.
     pub(crate) fn put_session(&mut self, old: &Session, new: Session) {
         let rev = old.rev;
-        // This one encodes the record once more, which is too slow for a release.
+        // This check re-encodes the record, which is too slow for release builds.
         debug_assert!(
             self.tables.sessions.has_record(old),
             "session {rev} was read before a change"
@@ -81,7 +79,7 @@ impl State {
         }
     }
 
-    /// Writes the record of a session that is new, or that [`State::put_session`] changes.
+    /// Writes a session's row and accounts for its size. The caller updates the other indexes.
     pub(crate) fn store_session(&mut self, session: &Session) {
         assert!(
             session.rev <= self.last_applied,
@@ -92,12 +90,11 @@ impl State {
         self.indexes.bytes.add(session, bytes);
     }
 
-    /// Writes an ending into a session's record. An anonymous session that expires is deleted
-    /// instead, because nobody asks why it ended. Impersonation sessions started from this session
-    /// end with it.
+    /// Marks a session as ended, along with any impersonation sessions started from it. Expired
+    /// anonymous sessions need no tombstone and are deleted instead.
     pub(crate) fn end(&mut self, session: &Session, ending: Ending) {
         if !self.indexes.live.contains(session.rev) {
-            // This entry has ended it already: with the actor's own session, or to make room.
+            // This entry already evicted the session or ended it along with its actor's session.
             return;
         }
         assert!(
@@ -110,7 +107,7 @@ impl State {
             index: ending.index,
             at: ending.at,
         };
-        // An ending from an earlier entry was counted with its cutoff.
+        // Sessions revoked by an earlier cutoff were already counted.
         if ending.index == self.last_applied {
             self.activity.ended(session, &ending);
         }
@@ -135,7 +132,6 @@ impl State {
         }
     }
 
-    /// Refuses if no further revocation can be retained.
     pub(crate) fn has_room_for_a_revocation(&self) -> Result<(), Refusal> {
         if self.tables.revocations.len() < REVOCATIONS_MAX {
             Ok(())
@@ -144,8 +140,7 @@ impl State {
         }
     }
 
-    /// Retains the revocations, if there are any, and reports them to the feed, in the same entry. An
-    /// entry may do this several times.
+    /// Stores revocations and publishes them to the feed. May be called more than once per entry.
     pub(crate) fn tell_revoked(&mut self, entry: Entry, mut revocations: Vec<Revocation>) {
         if revocations.is_empty() {
             return;
@@ -167,9 +162,9 @@ impl State {
         }
     }
 
-    /// Runs work that may revoke many times. An entry has one row with all its revocations, and writing
-    /// it each time would take quadratic time. The first revocation still writes the row at once,
-    /// because the limits count it. So the state is the same as without this function (G9).
+    /// Runs `operation` with revocations buffered. An entry's revocations share one row, so
+    /// rewriting it for each would take quadratic time. The first is still written immediately
+    /// because the row counts toward limits, so batching never changes the resulting state (G9).
     pub(crate) fn gather_revocations<T>(
         &mut self,
         entry: Entry,
@@ -205,7 +200,8 @@ impl State {
         self.ledger.tell_revoked(reported);
     }
 
-    /// The sessions that a revocation is about to end or change; none if they are too many to list.
+    /// Lists the sessions that a revocation will affect. Returns an empty list if there are too
+    /// many.
     fn covered_by(&self, entry: Entry, scope: &RevocationScope) -> Vec<RevokedSession> {
         let sessions: Vec<Arc<Session>> = match scope {
             RevocationScope::Session(it) => self.session(&it.session_id).into_iter().collect(),
@@ -228,9 +224,8 @@ impl State {
     }
 }
 
-/// The ending for a deadline that has passed. It has the entry's time, which may be much later than
-/// the deadline if the cluster was off. So the record, which explains the ending, is kept for its
-/// full time from then on.
+/// Builds the end record for an expired session. It uses the entry's time instead of the deadline,
+/// so the tombstone gets its full retention period even after cluster downtime.
 fn expiry(entry: Entry, deadline: SessionDeadline) -> Ending {
     Ending {
         at: entry.at,
@@ -241,18 +236,18 @@ fn expiry(entry: Entry, deadline: SessionDeadline) -> Ending {
     }
 }
 
-/// The name in the records of sessions that an operator has ended.
+/// The revoker name recorded for operator actions.
 pub(crate) const OPERATOR: &str = "operator";
 
 impl State {
-    /// Ends every session, as [`Self::end_below`] does.
+    /// Calls [`Self::revoke_sessions_below`] for all existing sessions.
     pub(crate) fn end_everything(&mut self, entry: Entry, reason: &str, until: Timestamp) {
         self.end_below(entry, entry.index, reason, until);
     }
 
-    /// Ends the sessions below a start index with one cutoff, and revokes everything that was signed.
-    /// Call this before the keys change, because the revocation names them. It is one row, retained
-    /// until `until`, and is written even if the table is full.
+    /// Revokes all JWTs and every session that started before `rev_below`. Must be called before
+    /// the signing keys are replaced. The revocation is retained until `until`, and is written even
+    /// if the table is full.
     pub(crate) fn end_below(
         &mut self,
         entry: Entry,
@@ -282,8 +277,8 @@ impl State {
         }
     }
 
-    /// Revokes everything that the published keys have signed, and what `besides` covers. Call this
-    /// before the keys change.
+    /// Revokes all JWTs signed by the published keys, plus `extra_scope`. Must be called before the
+    /// keys are replaced.
     pub(crate) fn revoke_signed(
         &mut self,
         entry: Entry,
@@ -314,8 +309,8 @@ impl State {
         self.ledger.tell(Event::Revoked(reported));
     }
 
-    /// Withdraws every key, and continues with the keys of a new keyring. `corrected` may correct
-    /// the times of a withdrawn key.
+    /// Withdraws every signing key and installs those in `keyring`. `adjust` is applied to each old
+    /// key.
     pub(crate) fn begin_keys_again(
         &mut self,
         entry: Entry,

@@ -1,4 +1,4 @@
-//! The commands that start, change and end sessions.
+//! Commands that create, update, and end sessions.
 
 pub(crate) mod acting;
 pub(crate) mod ending;

@@ -32,8 +32,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Session(session.rev)))
     }
 
-    /// Clears every anchor. A restored state lacks the latest rotations, so its anchors would make
-    /// current tokens look reused.
+    /// Clears every refresh token anchor. A restored state lacks the latest rotations, so its
+    /// anchors would make current tokens look reused.
     pub(crate) fn clear_anchors(&mut self) {
         let sessions = self.tables.sessions.range(..);
         let anchored: Vec<_> = sessions

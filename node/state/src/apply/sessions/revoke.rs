@@ -1,5 +1,5 @@
-//! Applies the `Revoke` command. Sessions that are selected individually or in a list have their
-//! endings written immediately. Other bulk revocations store a cutoff that covers all matches.
+//! Applies the `Revoke` command. Sessions selected individually or by list are marked as ended
+//! immediately. Other bulk revocations store a cutoff that covers all matches.
 
 use super::session::of_session;
 use crate::State;
@@ -60,7 +60,7 @@ impl State {
         let Some(session) =
             session.filter(|it| self.session_status(it, entry.at) == SessionStatus::Active)
         else {
-            // The session is unknown or has already ended, so there is no outcome to remember.
+            // The session is unknown or has already ended, so there is no outcome to store.
             return Ok(CommandResult::nothing());
         };
         self.has_room_for_a_revocation()?;
@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Revokes a user's sessions without iterating over them. One cutoff covers them all, and a
-    /// periodic task writes the endings into their records later.
+    /// periodic task marks them as ended later.
     fn revoke_user(
         &mut self,
         entry: Entry,
@@ -137,8 +137,8 @@ impl State {
         }
         self.exclude(None, &Excluded::User(user.user_id.clone()), entry.index);
         if count == 0 {
-            // Remember this outcome too, because a retry must not revoke sessions that were created
-            // in the meantime.
+            // Store this outcome too, because a retry must not revoke sessions created in the
+            // meantime.
             return Ok(CommandResult::once(StoredOutcome::Count(0)));
         }
         let (except, except_session_id) = excepted.unzip();
@@ -167,8 +167,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Count(count)))
     }
 
-    /// Revokes all sessions created before `moment`, also with a single cutoff. Start indexes
-    /// increase with time, so the timestamp maps to an index below which every session is covered.
+    /// Revokes all sessions created before a timestamp with a single cutoff. Start indexes increase
+    /// with time, so the timestamp maps to an index below which every session is covered.
     fn revoke_issued_before(
         &mut self,
         entry: Entry,

@@ -1,7 +1,7 @@
 //! Selects anonymous sessions to evict. Eviction happens only if the write passes every limit
 //! check.
 //!
-//! Below [`ROOM_PLAN_LEVEL`], sessions are evicted one at a time, even for a write that is then
+//! Below [`EVICTION_PLAN_LEVEL`], sessions are evicted one at a time, even for a write that is then
 //! rejected. Old logs and members on older releases depend on that behavior (G9).
 
 use crate::State;
@@ -17,7 +17,7 @@ use curfew_model::domain::{LogIndex, Session, StateLimit};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From this format level on, a refused write ends no visitor.
+/// Starting at this format level, rejected writes never evict sessions.
 pub(crate) const ROOM_PLAN_LEVEL: u32 = SEQUENCE_IDS_LEVEL;
 
 /// The data that a write adds.
@@ -44,8 +44,8 @@ impl EvictionPlan {
         self.visitors.len() as u64
     }
 
-    /// A full plan admits its write, whatever it frees. Otherwise many small visitors at the head of
-    /// the index would have every write refused until they expire.
+    /// A write with a full plan is accepted even if too little space is freed. Otherwise, many
+    /// small sessions at the front of the eviction order could block all writes until they expire.
     fn is_full(&self) -> bool {
         self.visitors.len() >= VISITORS_DROPPED_PER_WRITE_MAX
     }
@@ -72,7 +72,8 @@ impl EvictionPlan {
 }
 
 impl State {
-    /// Makes room for a new session and its data, or refuses and ends no visitor.
+    /// Frees capacity for a new session and its data, or rejects it without evicting any active
+    /// session.
     pub(crate) fn make_room_for_start(
         &mut self,
         entry: Entry,
@@ -93,7 +94,7 @@ impl State {
         Ok(())
     }
 
-    /// Makes room for more session data, or rejects the write without evicting anything.
+    /// Frees capacity for more session data, or rejects the write without evicting anything.
     pub(crate) fn make_room_for_data(
         &mut self,
         entry: Entry,
@@ -107,8 +108,8 @@ impl State {
         Ok(())
     }
 
-    /// Above a lowered limit, it is enough that the visitors free as much as the write adds. Refused
-    /// writes free nothing, so they would be refused until the visitors expire.
+    /// If the limit was lowered below current usage, a write only needs to free as much as it adds.
+    /// Otherwise, all writes would be rejected until enough sessions expired.
     fn plan_for_data(&self, data: AddedData) -> Result<EvictionPlan, Refusal> {
         let (mut plan, added) = (EvictionPlan::default(), data.bytes as u64);
         let max = self.policy().data_total_max_bytes;
@@ -143,8 +144,8 @@ impl State {
         Ok(())
     }
 
-    /// Deletes old tombstones at once, because that ends no session. Above a lowered limit, a session
-    /// may take the place of a visitor.
+    /// Old tombstones are deleted immediately, because that affects no active session. If the limit
+    /// was lowered below current usage, a new session may still replace an anonymous one.
     fn plan_for_session(&mut self, entry: Entry, plan: &mut EvictionPlan) -> Result<(), Refusal> {
         let has_too_many = |state: &Self, plan: &EvictionPlan| {
             state.tables.sessions.len() as u64 - plan.count() >= state.policy().sessions_max
@@ -162,7 +163,7 @@ impl State {
         if has_too_many(self, plan) && plan.visitors.is_empty() {
             return Err(Refusal::Overloaded(StateLimit::Sessions));
         }
-        // One large session can exceed the limit by the bytes of many visitors.
+        // It can take many evictions to offset one large session.
         while self.sessions_fill_their_room(plan.session_bytes) && !plan.is_full() {
             if old_tombstone(self).is_some() || !plan.add_oldest(self) {
                 return Err(Refusal::Overloaded(StateLimit::SessionBytes));

@@ -60,8 +60,8 @@ impl State {
         Ok(session)
     }
 
-    /// Starts a session. Ends `replaced`, the session that it takes the place of. The limit per user
-    /// applies only to a new login.
+    /// Creates a session and ends the one that it replaces. The per-user limit applies only if
+    /// `is_new_login` is set.
     pub(crate) fn begin(
         &mut self,
         entry: Entry,
@@ -122,7 +122,7 @@ impl State {
             .filter(is_theirs))
     }
 
-    /// The active session that a login replaces, if the caller may end it.
+    /// Finds the login that this one replaces, if the caller is allowed to revoke it.
     fn earlier_login(&mut self, entry: Entry, start: &Start) -> Option<Arc<Session>> {
         let earlier = start.earlier.as_ref()?;
         self.active_under(entry, &earlier.token).filter(|it| {
@@ -179,9 +179,9 @@ impl State {
         }
     }
 
-    /// Returns the user's oldest sessions that must end to make room for a new one, or refuses.
-    /// Sessions of the console, of visitors without a login, and of others who act as the user do not
-    /// count, nor do those of applications with other users, nor the `earlier` login that ends now.
+    /// Returns the oldest sessions to evict under the per-user limit, or rejects the login. The
+    /// limit ignores console, anonymous, and impersonation sessions, other user groups, and
+    /// `previous_login`.
     fn over_the_limit(
         &self,
         entry: Entry,
@@ -200,7 +200,7 @@ impl State {
             UserHash::for_user(start.user_id.as_deref()),
             limit.max.max(1),
         );
-        // This quick count is never too low.
+        // Fast path: this count is an upper bound.
         if self.indexes.users.uncovered_of(user) < max {
             return Ok(Vec::new());
         }
@@ -210,7 +210,7 @@ impl State {
                 .filter(|it| is_limited(it) && self.share_users(&it.client_id, &start.client_id))
         };
         let active = if self.has_applications() {
-            // The quick count for very many sessions would include those of other applications.
+            // The approximate count for large numbers would include other applications' sessions.
             let enough =
                 usize::try_from(max).map_or(usize::MAX, |it| it.saturating_add(EVICTIONS_MAX));
             counted().take(enough).count() as u64
@@ -231,9 +231,9 @@ impl State {
         }
     }
 
-    /// If the state is full, deletes the oldest tombstones, and otherwise anonymous sessions.
-    /// Rejects the command if the state is still full or the application exceeds its share. Used
-    /// only below [`ROOM_PLAN_LEVEL`].
+    /// If the state is full, evicts the oldest tombstones, falling back to anonymous sessions.
+    /// Fails if it is still full or the application exceeds its share. Used only below
+    /// [`EVICTION_PLAN_LEVEL`].
     fn make_room(&mut self, entry: Entry, start: &Start) -> Result<(), Refusal> {
         if start.user_id.is_none() {
             self.make_room_for_a_visitor(entry)?;
@@ -256,7 +256,7 @@ impl State {
         }
     }
 
-    /// Refuses if the sessions must not take more bytes.
+    /// Fails if sessions have reached the total or per-application size limit.
     pub(crate) fn has_bytes_left(&self, application: &str) -> Result<(), Refusal> {
         let bound = match () {
             () if self.sessions_fill_their_room(0) => StateLimit::SessionBytes,
@@ -266,8 +266,7 @@ impl State {
         Err(Refusal::Overloaded(bound))
     }
 
-    /// Ends the evicted sessions and the replaced one, and reports them to the feed, in the same entry
-    /// that starts the new session.
+    /// Ends the evicted and replaced sessions and publishes their revocations.
     fn make_way(
         &mut self,
         entry: Entry,
@@ -315,8 +314,8 @@ impl State {
     }
 }
 
-/// The reason in the record of an earlier login. The packages know it: they keep such a cookie, because
-/// the browser may have the new one already.
+/// The revocation reason for a replaced login. Client packages recognize it and don't clear the
+/// cookie, because the browser may already have the new one.
 const NEW_LOGIN: &str = "new login in the same browser";
 
 fn is_earlier_login(session: &Session, start: &Start) -> bool {
@@ -331,8 +330,8 @@ fn is_limited(session: &Session) -> bool {
     !session.is_of_console() && session.actor.is_none()
 }
 
-/// The revocation of one session, as the feed reports it. `None` for a session without a user: it
-/// has no JWT, so no verifier needs to know.
+/// Builds the feed revocation for a session. Returns `None` for anonymous sessions, which have no
+/// JWTs.
 pub(crate) fn of_session(session: &Session, reason: Option<String>) -> Option<Revocation> {
     let scope = RevocationScope::Session(SessionScope {
         session_id: session.id,
@@ -341,7 +340,7 @@ pub(crate) fn of_session(session: &Session, reason: Option<String>) -> Option<Re
     Some(Revocation::new(scope, reason))
 }
 
-/// The revocation of a session's older JWTs, as the feed reports it.
+/// Builds the feed revocation for JWTs issued before a session changed.
 pub(crate) fn of_change(session: &Session) -> Revocation {
     let scope = RevocationScope::Change(ChangeScope {
         session_id: session.id,
@@ -350,7 +349,8 @@ pub(crate) fn of_change(session: &Session) -> Revocation {
     Revocation::new(scope, None)
 }
 
-/// A repeated start returns its session. A session that has changed since may have another token.
+/// Returns the existing session if `start` is a retry. The token may differ if the session has
+/// since been modified.
 fn session_of_repeated_start(known: Arc<Session>, start: &Start) -> Result<Arc<Session>, Refusal> {
     let same_token = known.token == start.token || known.version > 1;
     if same_token && known.user_id == start.user_id && known.client_id == start.client_id {
@@ -379,12 +379,12 @@ impl State {
         {
             return Err(Refusal::Taken(()));
         }
-        // A visitor has no JWT.
+        // Anonymous sessions have no JWTs.
         let at_once = patch.at_once && old.user_id.is_some();
         if at_once {
             self.has_room_for_a_revocation()?;
         }
-        // A user who proves another factor has just been seen.
+        // Adding a factor counts as activity.
         let last_seen_at = if patch.add_factor.is_some() {
             entry.at
         } else {
@@ -418,7 +418,7 @@ impl State {
             return Err(Refusal::AboveCap(cap));
         }
         let idle_timeout_ms = capped(old.idle_timeout_ms, self.policy().idle_timeout_max_ms);
-        // A session that is extended has just been seen.
+        // Extending a session counts as activity.
         self.put_changed(
             &old,
             Session {
@@ -431,8 +431,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Session(old.rev)))
     }
 
-    /// An extension brings an old session under the current limits of the policy and of its provider.
-    /// They can make it expire earlier, but not before its JWTs expire.
+    /// Computes the new expiry under the current policy and provider limits. These may shorten the
+    /// session, but it never expires before its JWTs.
     fn extended(&self, entry: Entry, old: &Session, extend: &Extend) -> Timestamp {
         let longest_ms = self.longest_jwt_ttl_seconds().saturating_mul(1000);
         let last = entry.at.plus_ms(if old.user_id.is_some() {
@@ -496,7 +496,7 @@ pub(crate) fn capped(idle_timeout_ms: Option<u64>, cap_ms: Option<u64>) -> Optio
     }
 }
 
-/// The total length of the strings that a patch can grow.
+/// Returns the total length of the strings that a patch can grow.
 fn text_bytes(session: &Session) -> usize {
     session.attributes.len()
         + session.claims.len()

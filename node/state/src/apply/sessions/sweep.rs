@@ -1,5 +1,5 @@
-//! Periodic work that runs in batches. It writes endings into the records of expired and
-//! bulk-revoked sessions, and deletes rows that are no longer needed.
+//! Periodic batched cleanup. Marks expired and bulk-revoked sessions as ended, and deletes obsolete
+//! rows.
 
 use crate::State;
 use crate::apply::Entry;
@@ -18,7 +18,7 @@ impl State {
         )
     }
 
-    /// Leaves a session alone if its deadline has moved since the proposer saw it.
+    /// Skips the session if its deadline has changed since the proposer read it.
     fn expire_one(&mut self, entry: Entry, rev: LogIndex, deadline: Timestamp) -> bool {
         let unended = self
             .session_by_rev(rev)
@@ -31,7 +31,7 @@ impl State {
         true
     }
 
-    /// Starts with the oldest cutoff, and in each cutoff with the oldest session.
+    /// Marks sessions covered by cutoffs as ended, starting with the oldest cutoff and session.
     pub(crate) fn finalize_endings(&mut self, entry: Entry, reap: &FinalizeEndings) -> Outcome {
         let mut left = bounded(reap.max);
         let mut reaped = 0;
@@ -103,8 +103,8 @@ impl State {
         }
     }
 
-    /// Deletes the oldest revocations in order, without gaps. So one number is enough to say which
-    /// revocations are missing.
+    /// Deletes expired revocations strictly in order, so that a single floor index identifies all
+    /// deleted ones.
     fn forget_revocations(&mut self, now: Timestamp, max: usize) -> u64 {
         let mut forgotten = 0;
         let mut floor = self.revocations_floor();

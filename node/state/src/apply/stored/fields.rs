@@ -1,5 +1,5 @@
-//! Configures the fields that identify the user in an application's values, and assigns stored
-//! sessions the users that the leader finds during the reindex.
+//! Configures which fields of an application's values identify the user, and applies the results of
+//! the subsequent reindex.
 
 use crate::State;
 use crate::apply::Entry;
@@ -14,7 +14,6 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{Cause, Ending, LogIndex, Revoked, Session, SessionFields, StateLimit};
 
-/// The reason in the record of a session that a revocation reaches only now.
 const FOUND_LATER: &str = "the user was revoked before Curfew found the user in this session";
 
 impl State {
@@ -83,7 +82,7 @@ impl State {
         Ok(())
     }
 
-    /// Has the leader read all stored sessions again.
+    /// Starts a reindex, in which the leader parses all stored sessions again.
     pub(crate) fn begin_reindex(&mut self) {
         if !self.stored_counts().is_empty() {
             let index = self.last_applied;
@@ -93,8 +92,8 @@ impl State {
         }
     }
 
-    /// The outcome is the number of corrected sessions. The reindex does not advance past a session
-    /// that has changed since it was read.
+    /// Returns the number of updated sessions. The reindex does not advance past a session that has
+    /// changed since it was read.
     pub(crate) fn reread(&mut self, entry: Entry, reread: Reread) -> Outcome {
         let Some(reindex) = self
             .reindex()
@@ -121,7 +120,8 @@ impl State {
         Outcome::Count(corrected)
     }
 
-    /// Returns whether the session was still as the node has read it.
+    /// Returns `false` if the session could not be updated, for example because it changed after it
+    /// was read.
     fn correct(&mut self, entry: Entry, found: RereadSession) -> bool {
         let session = self.session_by_rev(found.rev);
         let Some(old) = session.filter(|it| self.ending_of(entry, it).is_none()) else {
@@ -152,8 +152,8 @@ impl State {
         true
     }
 
-    /// Gives an active session another user, and evicts no other session. It ends if that user was
-    /// revoked since it started.
+    /// Changes an active session's user without evicting other sessions. Revokes the session if
+    /// that user was revoked after it started.
     pub(crate) fn assign_user(&mut self, entry: Entry, old: &Session, user_id: Option<String>) {
         let new = Session {
             user_id,
@@ -175,7 +175,8 @@ impl State {
         entry.index
     }
 
-    /// The tombstone gets the user, so that a late write of that user is dropped.
+    /// Revokes the session and records the user in its tombstone, so that late saves for that user
+    /// are dropped.
     fn end_as_user(&mut self, entry: Entry, session: &Session, user_id: Option<String>) {
         let reason = Some(FOUND_LATER.to_owned());
         self.tell_revoked(

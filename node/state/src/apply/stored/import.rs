@@ -42,7 +42,7 @@ impl State {
         Outcome::Done(())
     }
 
-    /// Keeps an import from bringing back the session under this key.
+    /// Prevents an import from restoring this session.
     pub(crate) fn exclude_key(&mut self, session: &Session) {
         if session.own_key.is_some() && self.has_open_import(&session.client_id) {
             let key = Excluded::Key(session.token);
@@ -50,7 +50,7 @@ impl State {
         }
     }
 
-    /// Records a logout, if the cluster may still find sessions that it covers.
+    /// Records a logout if an import or reindex may still discover sessions that it covers.
     pub(crate) fn exclude(
         &mut self,
         application: Option<&str>,
@@ -76,7 +76,7 @@ impl State {
         }
     }
 
-    /// Closes an import that has not run for long, and deletes exclusions that nothing needs.
+    /// Closes one idle import and deletes exclusions that are no longer needed.
     pub(crate) fn forget_exclusions(&mut self, now: Timestamp, max: usize) -> u64 {
         let closed = self.idle_import(now).map(|store| self.close_import(&store));
         let useless = if self.needs_exclusions() { 0 } else { max };
@@ -93,7 +93,7 @@ impl State {
         u64::from(closed.is_some()) + hashes.len() as u64
     }
 
-    /// Closes all imports, because the state does not have all logouts since they were opened.
+    /// Closes all imports. Called when the record of logouts since they were opened is incomplete.
     pub(crate) fn close_imports(&mut self) {
         let open: Vec<_> = self.open_imports().map(|(it, _)| it.clone()).collect();
         open.iter().for_each(|store| self.close_import(store));

@@ -14,9 +14,9 @@ use curfew_model::domain::{
     plain_slot,
 };
 
-/// The reason in the record of a session whose value goes on as a plain one.
+/// The revocation reason for a session that is converted to a non-session value.
 const KEPT: &str = "its key is a plain key now, and keeps the value";
-/// The same if the operator has said that such values are logins.
+/// The revocation reason if the operator chose to discard logins instead of converting them.
 const ENDED: &str = "its key is a plain key now";
 
 impl State {
@@ -42,7 +42,7 @@ impl State {
         }
     }
 
-    /// The quota does not count here, so that no value is lost.
+    /// Ignores the quota so that no value is lost.
     fn make_plain(
         &mut self,
         entry: Entry,
@@ -87,7 +87,8 @@ impl State {
         Ok(1)
     }
 
-    /// A value under the key of an ended login of its user is deleted: a late save may have written it.
+    /// Discards the value if its user has an ended login under the same key, because it may come
+    /// from a late save.
     fn make_session(
         &mut self,
         entry: Entry,

@@ -1,5 +1,5 @@
-//! Records how an application treats its stored sessions, so that `curfew doctor` can still give a
-//! verdict after those sessions have ended.
+//! Records how an application treats its stored sessions, so that `curfew doctor` can still
+//! diagnose it after those sessions have ended.
 
 use super::returned::SAME_REQUEST_MAX_MS;
 use crate::State;
@@ -10,7 +10,7 @@ use crate::rows::{Behavior, DroppedSaves};
 use curfew_model::codec::QUARANTINE_LEVEL;
 use curfew_model::domain::{DropReason, Session, SessionWriter, Timestamp};
 
-/// The accuracy of [`Behavior::login_ended_at`], which limits how often its row is rewritten.
+/// The granularity of [`Behavior::login_ended_at`], which limits how often its row is rewritten.
 const ACCURACY_MS: u64 = 3_600_000;
 
 impl State {
@@ -84,7 +84,7 @@ impl State {
         });
     }
 
-    /// Writes the application's row only if `change` modifies it.
+    /// Writes the application's row only if `update` modifies it.
     fn observe(&mut self, application: &str, change: impl FnOnce(&mut Behavior)) {
         let old = self.store_of(application).map(|store| store.behavior);
         let mut new = old.unwrap_or_default();
@@ -96,8 +96,8 @@ impl State {
             index: self.last_applied,
             at: self.last_at(),
         };
-        // An entry can create only one row, and half of the rows are reserved for settings. An
-        // application without a row gets a verdict that is based on its active sessions alone.
+        // An entry can create only one row, and half of the table is reserved for settings. An
+        // application without a row is diagnosed from its active sessions alone.
         let stores = &self.tables.stores;
         if old.is_some() || stores.len() < APPLICATIONS_MAX / 2 && stores.get(entry.index).is_none()
         {

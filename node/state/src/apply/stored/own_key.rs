@@ -22,16 +22,17 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
-/// How accurately [`StoredSessionKey::refused_at`] is kept, milliseconds.
+/// The minimum interval between extensions of a tombstone's retention.
 const REFUSED_ACCURACY_MS: u64 = 600_000;
 /// The revocation reason for a session that its application deleted.
 pub(super) const DELETED: &str = "logout";
 
 impl State {
-    /// The outcome counts the version of the data; 0 if nothing was stored.
+    /// Saves a session. The outcome is the new data version, or 0 if nothing was stored.
     ///
-    /// Without a ticket, a repetition is found by the last writes of the session. A deleted session has
-    /// none, so the outcome is remembered too, while half of that table stays free for revocations.
+    /// Without a sequence ID, retries are detected from the session's recent write IDs. Those are
+    /// lost if the session is deleted, so the outcome is also stored, provided that half of the
+    /// outcome table stays free for revocations.
     pub(crate) fn put_under_key(
         &mut self,
         entry: Entry,
@@ -69,8 +70,8 @@ impl State {
         )
     }
 
-    /// Refuses a write under a key whose client may have given up. Below this level, releases apply
-    /// the rule only to values (G9).
+    /// Rejects a write whose client may have timed out. Below [`APPLICATIONS_LEVEL`], only saves
+    /// have an age limit (G9).
     pub(crate) fn must_be_recent(&self, entry: Entry, drawn: Drawn) -> Result<(), Refusal> {
         if entry.at.ms_since(drawn.at) > PUT_AGE_MAX_MS && self.has_level(APPLICATIONS_LEVEL) {
             return Err(Refusal::CommandTooOld(()));
@@ -78,7 +79,7 @@ impl State {
         Ok(())
     }
 
-    /// Returns the version of the data; 0 if nothing was stored.
+    /// Returns the new data version, or 0 if nothing was stored.
     pub(crate) fn store(
         &mut self,
         entry: Entry,
@@ -109,8 +110,9 @@ impl State {
         }
         let old = present.as_ref().and_then(|it| self.lasting_link(it, &put));
         let link = Link::after_write(old, put.facts.link.as_deref().copied());
-        // A login that its provider has ended starts and ends in this entry. So it leaves a tombstone
-        // with the reason, and `SET` with `NX` does not try one key after the other.
+        // If the provider has already logged this login out, create and revoke it in the same
+        // entry. That leaves a tombstone with the reason, and stops `SET NX` clients from retrying
+        // with new keys.
         let is_logged_out = link.is_some_and(|link| self.logout_of(&link).is_some());
         if is_logged_out {
             let is_another =
@@ -137,9 +139,9 @@ impl State {
         Ok(version)
     }
 
-    /// The link to the provider login is kept while the user stays the same, and when the session
-    /// first gets a user. If the user is the ID token's `sub`, a value without a user may have
-    /// merely lost that token, but a different user never inherits the link.
+    /// Returns the provider link that survives this write. The link is kept if the user is
+    /// unchanged or set for the first time. If the user is the ID token's `sub`, a value without a
+    /// user may have merely lost that token, but a different user never inherits the link.
     fn lasting_link(&self, present: &Session, put: &StoreSession) -> Option<Link> {
         let link = self.link(present.rev)?;
         let providers = self.providers_of(&put.client_id);
@@ -156,8 +158,8 @@ impl State {
         goes_on.then_some(link)
     }
 
-    /// A node that parsed the value with outdated fields could store a login that the reindex has
-    /// already passed.
+    /// Rejects values parsed with outdated field settings, which could store a login that the
+    /// reindex would miss.
     pub(crate) fn must_have_fields(
         &self,
         application: &str,
@@ -169,7 +171,8 @@ impl State {
         }
     }
 
-    /// An unreadable value must neither hide a login, nor pass as the write of a visitor.
+    /// Attributes an unreadable value to the key's last user, so that a login cannot pass as
+    /// anonymous.
     fn count_as_last_user(&self, put: &mut StoreSession) {
         if put.facts.is_unreadable
             && put.condition != PutCondition::Moved(())
@@ -182,8 +185,7 @@ impl State {
         }
     }
 
-    /// Whether the reindex has not reached this session yet, and the write shows that its user was
-    /// revoked.
+    /// Whether the write reveals that a session awaiting reindexing belongs to a revoked user.
     fn hides_revoked_login(&self, present: &Session, put: &StoreSession) -> bool {
         let as_written = || Session {
             user_id: put.user_id.clone(),
@@ -195,7 +197,7 @@ impl State {
             && self.was_user_revoked(&as_written())
     }
 
-    /// The version of the data after this write, if another entry has done it.
+    /// Returns the data version if an earlier entry already applied this write.
     fn done_already(&self, put: &StoreSession) -> Option<u64> {
         if let Some(started) = self.session(&put.session_id) {
             return Some(self.data(started.rev).map_or(1, |data| data.version));
@@ -219,7 +221,8 @@ impl State {
         self.data(session.rev).is_some_and(|data| data.is_imported)
     }
 
-    /// Whether the write would bring back a session that has ended. Notes that in its tombstone.
+    /// Returns `true` if the write would restore an ended session, and records the attempt in its
+    /// tombstone.
     fn drops_as_late(
         &mut self,
         entry: Entry,
@@ -227,12 +230,12 @@ impl State {
         put: &StoreSession,
     ) -> Result<bool, Refusal> {
         if put.condition == PutCondition::Import(()) {
-            // A caller without a source decides itself which logouts count.
+            // Callers that specify no origin are responsible for tracking logouts themselves.
             let closed = self.import_of(&put.client_id).filter(|it| !it.is_open);
             if let Some(closed) = closed.filter(|_| put.facts.origin.is_some()) {
                 return Err(Refusal::ImportForgotten(closed.ran_at));
             }
-            // Nothing that ended here comes back from the old store, whoever the user is.
+            // Never re-import a session that ended in this cluster, regardless of its user.
             let has_ended =
                 present.is_none() && self.has_ended_for_import(&put.token, &put.client_id);
             if has_ended {
@@ -257,7 +260,7 @@ impl State {
         Ok(true)
     }
 
-    /// Keeps the newest tombstone under a key for longer, because late writes still come.
+    /// Extends the retention of the key's newest tombstone, because late saves are still arriving.
     fn keep_newest_tombstone(&mut self, entry: Entry, put: &StoreSession) {
         let newest = self
             .sessions_under(&put.token, &put.client_id)
@@ -392,7 +395,7 @@ impl State {
             kept: Some(present.rev),
         };
         self.make_room_for_data(entry, added)?;
-        // A logout at the old store counts also after a change here.
+        // Keep the origin, so that a logout in the source store still applies after this update.
         let origin = put.facts.origin.or(old.as_ref().and_then(|old| old.origin));
         let (version, mut writes, name, old_ttl_ms) = old
             .map_or((0, Vec::new(), None, None), |old| {
@@ -434,7 +437,7 @@ impl State {
         Ok(version.saturating_add(1))
     }
 
-    /// The record of a session after a renewal, and the lifetime that the application asked for.
+    /// Returns the renewed session and the TTL that the application requested.
     fn renewed(
         &self,
         entry: Entry,
@@ -474,8 +477,8 @@ impl State {
         Outcome::Count(1)
     }
 
-    /// Records that a request has read the key since logins under it have ended. `reader` is the
-    /// application of that request; `None`: any.
+    /// Records in a key's tombstones that the key has been read. `reader` is the reading
+    /// application; `None` matches any.
     pub(crate) fn note_key_read(
         &mut self,
         entry: Entry,
@@ -532,8 +535,8 @@ impl State {
         Ok(CommandResult::once(StoredOutcome::Count(1)))
     }
 
-    /// The session may be a login whose user Curfew does not see. So it leaves a tombstone, if that
-    /// can tell or report the late writes of its framework.
+    /// Deletes an anonymous session. It may be a login whose user Curfew cannot identify, so leave
+    /// a tombstone if that can detect the framework's late saves.
     fn delete_visitor(&mut self, entry: Entry, session: &Session, revoked: Revoked) {
         let mut key = own_key(session);
         let is_known = matches!(
@@ -560,8 +563,8 @@ impl State {
         self.end(&deleted, ending);
     }
 
-    /// The active session that has this token. If the newest one has ended without an ending in its
-    /// record, writes that ending, so that another session can follow.
+    /// Returns the active session for `token`. If the newest session has ended but is not yet
+    /// marked as such, finalizes it so that the token can be reused.
     pub(crate) fn active_under(&mut self, entry: Entry, token: &TokenHash) -> Option<Arc<Session>> {
         let newest = self
             .session_by_token(token)
@@ -620,9 +623,8 @@ impl State {
     }
 }
 
-/// The version of a session after a change of its data. The first change of a visitor's data is
-/// noted in the session: a visitor who has put something into a basket is kept longer than one who
-/// has only come by.
+/// Returns the session's version after a data write. The first write marks an anonymous session as
+/// modified, so that one with a shopping cart, for example, is evicted after unused ones.
 fn version_after_data(session: &Session) -> u64 {
     if session.user_id.is_none() {
         session.version.max(2)
@@ -631,12 +633,12 @@ fn version_after_data(session: &Session) -> u64 {
     }
 }
 
-/// Identifies a write among the last ones of the same data.
+/// Derives a short ID for detecting retries of recent writes.
 fn write_id(id: SessionId) -> u64 {
     u64::from_be_bytes(*id.0.first_chunk().expect("an id has 16 bytes"))
 }
 
-/// The ending of an evicted anonymous session.
+/// Builds the end record for an evicted anonymous session.
 pub(crate) fn given_way(entry: Entry) -> Ending {
     Ending {
         at: entry.at,

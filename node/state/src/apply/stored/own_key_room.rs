@@ -55,9 +55,9 @@ impl State {
         Ok(())
     }
 
-    /// The anonymous sessions that may be evicted to make room for data, in eviction order. The
-    /// session that holds the data is excluded, and so is its actor's session, because the two end
-    /// together. An actor's session can become anonymous when the application's fields change.
+    /// Returns the anonymous sessions that may be evicted for `data`, in eviction order. Excludes
+    /// the data's owner, and also its actor's session, because the two end together. An actor's
+    /// session can become anonymous when the application's fields change.
     pub(crate) fn visitors_for(&self, data: AddedData) -> impl Iterator<Item = LogIndex> {
         let kept = data.kept;
         let actor = kept.and_then(|rev| Some(self.session_by_rev(rev)?.actor.as_ref()?.rev));
@@ -65,8 +65,7 @@ impl State {
         all.filter(move |rev| ![kept, actor].contains(&Some(*rev)))
     }
 
-    /// Deletes anonymous sessions until the data fits. Used only below the level described in
-    /// `sessions/room.rs`.
+    /// Evicts anonymous sessions until the data fits. Used only below `EVICTION_PLAN_LEVEL`.
     pub(crate) fn drop_visitors_for_data(
         &mut self,
         entry: Entry,
@@ -127,7 +126,7 @@ impl State {
         }
     }
 
-    /// Keeps only the newest ended sessions under a key.
+    /// Deletes all but the newest tombstones for a session key.
     pub(crate) fn forget_old_logins(&mut self, newest: &Session) {
         let old: Vec<LogIndex> = self
             .sessions_under(&newest.token, &newest.client_id)

@@ -7,9 +7,9 @@ use crate::rows::Floor;
 use curfew_model::command::{Excluded, PlainChange, PlainWrite, Refusal, ValueFault};
 use curfew_model::domain::{StateLimit, Timestamp, plain_slot};
 
-/// How many expired values a write deletes. It adds fewer, so they cannot pile up.
+/// How many expired values each write deletes. A write adds fewer, so they cannot accumulate.
 const FORGOTTEN_PER_WRITE: usize = 4;
-/// The same for a write that does not fit into the quota.
+/// How many expired values to delete when a write would exceed the quota.
 const FORGOTTEN_FOR_ROOM: usize = 1_000;
 
 impl State {
@@ -26,7 +26,7 @@ impl State {
         let old = self.plain_value(&slot, entry.at).cloned();
         let changed = (write.change).applied_to(old.as_ref().map(|it| &it.content), entry.at);
         let (content, result) = changed.map_err(Refusal::BadValue)?;
-        // A token that was used here must not come back from the old store.
+        // An import must not restore a single-use token that was already consumed.
         if write.change == PlainChange::Delete(()) && self.has_open_import(application) {
             self.exclude(Some(application), &Excluded::Key(token), entry.index);
         }
@@ -40,7 +40,8 @@ impl State {
         };
         let before = old.as_ref().map_or(0, |it| it.bytes());
         let added = PlainValue::cost(&name, &content.value.0).saturating_sub(before);
-        // The proposing node checks the size of every other write, but cannot know this one's result.
+        // The proposer checks the size of other writes, but cannot predict the result of a hash
+        // update.
         let (bytes, max) = (
             content.value.0.len() as u64,
             self.policy().session_data_max_bytes,
@@ -77,7 +78,7 @@ impl State {
         fits(self).then_some(()).ok_or(full)
     }
 
-    /// Replaces what the key holds. A value with the id 0 gets a new id.
+    /// Inserts or replaces a value, assigning a new ID if `value.id` is 0.
     pub(crate) fn put_plain(&mut self, mut value: PlainValue) {
         let slot = plain_slot(&value.application, &value.token);
         match self.plain_row(&slot).cloned() {
@@ -107,8 +108,8 @@ impl State {
         expired.len() as u64
     }
 
-    /// Ends every plain value that has a lifetime, because it may be a token for one use. Later entries
-    /// delete the rows.
+    /// Expires every non-session value that has a TTL, because it may be a single-use token. Later
+    /// entries delete the rows.
     pub(crate) fn end_plain_lifetimes(&mut self) {
         if self.tables.plain.len() > 0 {
             let floor = Floor {

@@ -1,5 +1,5 @@
-//! Reports a login that returns after a revocation, either from a remember-me cookie or under the
-//! revoked key. The latter may be a late save that no rule could distinguish from a real login.
+//! Reports a login that reappears after a revocation, either from a remember-me cookie or under the
+//! revoked key. The latter may be a late save that is indistinguishable from a real login.
 
 use super::own_key::DELETED;
 use crate::State;
@@ -10,24 +10,24 @@ use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{AuditRecord, Cause, Ending, LOGIN_RETURNED, Session, SessionWriter};
 use std::sync::Arc;
 
-/// A framework that changes its key at a login may store the visitor under the new key first. It stores
-/// the user within this time, milliseconds.
+/// Writes this close together are assumed to come from one request. At login, a framework may save
+/// an anonymous session under a new key and then add the user.
 pub(super) const SAME_REQUEST_MAX_MS: u64 = 2_000;
-/// A value that lives for less than this is a lock, and no login, milliseconds.
+/// A value with a shorter TTL is assumed to be a lock rather than a login.
 const LOGIN_LIFE_MIN_MS: u64 = 300_000;
 /// How many of a user's sessions are searched for a revocation.
 const USER_SESSIONS_MAX: usize = 100;
 
 impl State {
-    /// Whether a value that Curfew cannot read may be a login. In an application that encrypts its sessions,
-    /// Curfew sees no user at all.
+    /// Whether an unreadable value may be a login. This is assumed only if none of the
+    /// application's sessions has a visible user, which suggests encryption.
     pub(super) fn may_be_encrypted_login(&self, application: &str, ttl_ms: Option<u64>) -> bool {
         ttl_ms.is_some_and(|ms| ms >= LOGIN_LIFE_MIN_MS)
             && self.has_level(PLAIN_KEYS_LEVEL)
             && !self.has_visible_users(application)
     }
 
-    /// The revoked login that this write brings back, if it starts a session.
+    /// Finds the revoked login that this write would restore by creating a session.
     pub(super) fn revoked_login_of(
         &self,
         entry: Entry,

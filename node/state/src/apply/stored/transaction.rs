@@ -7,8 +7,8 @@ use crate::rows::StoredOutcome;
 use curfew_model::command::{Refusal, StoredWrite, Transaction};
 
 impl State {
-    /// The outcome counts the writes that were done. A limit that refuses a later write leaves the
-    /// earlier ones in place, as in Redis.
+    /// Returns the number of writes applied. As in Redis, a failed write does not roll back earlier
+    /// ones.
     pub(crate) fn transact(
         &mut self,
         entry: Entry,
@@ -41,7 +41,7 @@ impl State {
         let (all, mut done) = (writes.len(), 0);
         for write in writes {
             let result = match write {
-                // The index of the entry is the start index of a session, so only one can start.
+                // Sessions are keyed by the entry's index, so only the last write may create one.
                 StoredWrite::Store(put) => self.store(entry, put, done + 1 == all).map(drop),
                 StoredWrite::End(end) => self.remove_key(entry, end).map(drop),
                 StoredWrite::Plain(write) => self.write_plain(entry, write).map(drop),

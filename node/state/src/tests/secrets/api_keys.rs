@@ -1,4 +1,4 @@
-//! API keys, from their creation until they are deleted.
+//! The API key lifecycle.
 
 use crate::tests::*;
 use crate::{

@@ -30,7 +30,8 @@ fn upgraded() -> World {
 }
 
 impl World {
-    /// Stores a session under key `n`. As a node does, it sends the key only with the first write.
+    /// Stores a session under key `n`. Like a real node, this sends the key only on the first
+    /// write.
     fn store(&mut self, n: u8, user: &str) -> Arc<Session> {
         let is_new = self.state.active_by_token(&token(n), self.now).is_none();
         let put = StoreSession {
@@ -45,7 +46,7 @@ impl World {
         self.state.active_by_token(&token(n), self.now).is_some()
     }
 
-    /// The values from a place on, and the place after them.
+    /// Returns all values starting at slot `from`, and the slot to resume from.
     fn values(&self, kind: EncryptedKind, mut from: u64) -> (Vec<Encrypted>, u64) {
         let mut values = Vec::new();
         loop {
@@ -68,7 +69,7 @@ impl World {
     }
 }
 
-/// Moves these values to secret 2.
+/// Re-encrypts the values with secret 2.
 fn reseal(kind: EncryptedKind, values: &[Encrypted]) -> Command {
     let values = values.iter().map(|value| Resealed {
         place: value.place,

@@ -1,4 +1,4 @@
-//! Invitations: how many nodes may use one, and when it ends.
+//! Invitation use limits, expiry, and revocation.
 
 use crate::tests::{Command, DAY, MINUTE, Outcome, Refusal, World};
 use crate::{INVITATION_LIFE_MAX_MS, INVITATIONS_MAX};

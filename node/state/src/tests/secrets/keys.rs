@@ -8,7 +8,7 @@ use curfew_model::domain::{
     SigningKeyScope, SigningKeyState, WrappedSigningKey,
 };
 
-/// A key as a proposer sends it. Its times are wrong on purpose, because `apply` must replace them.
+/// Builds a proposed key. Its timestamps are deliberately wrong because `apply` must replace them.
 fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     SigningKeyRecord {
         kid: kid.to_owned(),
@@ -29,7 +29,7 @@ fn key(kid: &str, state: SigningKeyState) -> SigningKeyRecord {
     }
 }
 
-/// A cluster with the signing key `a` and the next key `b`.
+/// Creates a cluster with signing key `a` and next key `b`.
 fn formed(change: impl FnOnce(&mut Policy)) -> World {
     let mut policy = Policy::default();
     change(&mut policy);
@@ -159,8 +159,8 @@ fn next_key_signs_after_its_lead_time() {
         ),
         (now, None, None, None, 0)
     );
-    // `a` is unpublished after 300 s of JWT lifetime, 5 s of leeway, 2 s of staleness and 10 s
-    // between clocks. Then it is kept for as long as a session may be idle, which has no cap here.
+    // `a` is unpublished after 317 s (300 s JWT TTL, 5 s leeway, 2 s staleness, 10 s clock skew).
+    // It is then retained for as long as a session may be idle, which is uncapped here.
     assert_eq!(
         (a.signed_until, a.unpublished_at),
         (Some(now), Some(now.plus_ms(317_000)))
@@ -178,7 +178,7 @@ fn a_forced_rotation_does_not_wait() {
     );
 }
 
-/// G6: two nodes lead within seconds, and both propose a rotation.
+/// Two nodes become leader within seconds of each other, and both propose a rotation.
 #[test]
 fn two_leaders_cannot_rotate_twice() {
     let mut world = formed(|_| ());
@@ -306,7 +306,7 @@ fn withdrawing_an_ended_key_changes_nothing() {
         world.keyring().clone(),
         world.state.revocations_after(0, u64::MAX, 10).len(),
     );
-    // The caller's generation does not matter, because the key has already ended.
+    // The stale generation is ignored because the key is already withdrawn.
     let again = Command::WithdrawSigningKey(WithdrawSigningKey {
         generation: 1,
         kid: "a".to_owned(),
@@ -447,7 +447,7 @@ fn number_of_keys_is_limited() {
         Refusal::Overloaded(StateLimit::SigningKeys),
         "their JWTs are alive"
     );
-    // A withdrawal in an emergency needs no room.
+    // An emergency withdrawal succeeds even when the keyring is full.
     let signer = world.keyring().signing().expect("a signer").kid.clone();
     assert_eq!(
         world.withdraw(&signer, "emergency").outcome,
@@ -468,7 +468,7 @@ fn number_of_keys_is_limited() {
     assert_eq!(world.keyring().keys.len(), 2 + KEYS_ENDED_MAX);
 }
 
-/// With a month of exchange, a rotation each hour would need hundreds of keys.
+/// With a one-month exchange window, hourly rotation would otherwise need hundreds of keys.
 #[test]
 fn rotation_goes_on_when_the_keyring_is_full() {
     let mut world = formed(|policy| policy.refresh_by_expired_jwt = RefreshByExpiredJwt::On(()));

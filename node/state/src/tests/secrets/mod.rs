@@ -1,4 +1,4 @@
-//! Keys, credentials, and what the cluster secret encrypts.
+//! Keys, credentials, and values encrypted with the cluster secret.
 
 mod api_keys;
 mod encrypted;

@@ -1,4 +1,4 @@
-//! Encrypting the private keys under another cluster secret.
+//! Re-encrypting the private keys with a new cluster secret.
 
 use crate::tests::*;
 use curfew_model::command::RewrapSigningKeys;
@@ -81,7 +81,7 @@ fn rewrap_changes_only_the_encryption() {
     assert_eq!((after.generation, &after.keys), (8, &expected.collect()));
 }
 
-/// A rewrap of an older keyring could bring back a key that was removed since.
+/// Rewrapping a stale keyring could restore a key that has since been removed.
 #[test]
 fn rewrap_of_another_keyring_is_refused() {
     let mut world = world();

@@ -29,7 +29,7 @@ pub(crate) fn end_stolen(kids: [&str; 2], secret_id: [u8; 8]) -> RevokeExposed {
     }
 }
 
-/// A write whose response showed a secret.
+/// Builds an idempotent write whose response contains a secret.
 pub(crate) fn showing(world: &World, command: Command, n: u8) -> Request {
     let sealed = SealedSecret {
         secret_id: [1; 8],
@@ -46,8 +46,8 @@ pub(crate) fn showing(world: &World, command: Command, n: u8) -> Request {
     }
 }
 
-/// A cluster with two sessions, an API key and an invitation. The secret of each was shown in a
-/// response.
+/// Creates a cluster with two sessions, an API key, and an invitation, whose secrets are all stored
+/// in idempotency records.
 fn robbed() -> World {
     let mut world = World::unformed();
     let Command::Init(plain) = init(Policy::default()) else {

@@ -1,4 +1,4 @@
-//! Impersonation sessions. Session 1 is always the actor's own.
+//! Impersonation sessions. Session 1 always belongs to the actor.
 
 use crate::bounds::ACTING_SESSIONS_MAX;
 use crate::tests::*;
@@ -7,7 +7,7 @@ use curfew_model::domain::{
     ACTING_MS_MAX, Cause, LimitMode, RevocationScope, SessionLimit, SessionScope,
 };
 
-/// The user of session `own` starts session `n` as ann.
+/// Starts session `n`, in which the user of `actor_session` impersonates ann.
 pub(crate) fn acting(n: u8, own: u8) -> Command {
     Command::Start(Start {
         ttl_ms: Some(DAY),
@@ -19,7 +19,8 @@ pub(crate) fn acting(n: u8, own: u8) -> Command {
     })
 }
 
-/// Sam acts as ann in session 2; session 3 is ann's own. The policy allows one session per user.
+/// Sam impersonates ann in session 2, and ann has session 3. The policy allows one session per
+/// user.
 fn sam_acts() -> World {
     let mut world = World::with(|policy| {
         policy.sessions_per_user = Some(SessionLimit {

@@ -5,7 +5,7 @@ use crate::tests::*;
 use curfew_model::domain::CONSOLE_CLIENT_ID;
 
 impl World {
-    /// Each point as active sessions, logins and logouts.
+    /// Returns `(active sessions, logins, logouts)` for each interval.
     fn points(&self) -> Vec<(u64, u64, u64)> {
         let points = self.state.activity(self.now).into_iter();
         points
@@ -96,7 +96,7 @@ fn visitors_are_counted_apart() {
     let active = world.state.active_census().to_string();
     assert_eq!(active, "3 (1 with a user, 2 anonymous)");
     world.wait(10 * SECOND);
-    // No record has this ending yet.
+    // The totals must reflect a bulk revocation before it is finalized.
     world.run(revoke(Selector::IssuedBefore(world.now)));
     assert_eq!(world.state.active_census().to_string(), "0");
     visit(&mut world, 4);

@@ -1,4 +1,4 @@
-//! Patch, extend and touch.
+//! Patching, extending, and touching sessions.
 
 use crate::FACTORS_MAX;
 use crate::tests::*;
@@ -63,7 +63,7 @@ fn change_at_once_is_told_as_a_revocation_of_older_jwts() {
     assert_eq!(world.session(1).changed_at, new.changed_at, "it stays");
 }
 
-/// Two rows whose `rev` differs by 65,536 share a count of changes.
+/// Two rows whose `rev` differs by 65,536 share a change counter.
 #[test]
 fn only_a_changed_row_is_reported_as_changed() {
     let mut world = World::new();
@@ -141,8 +141,7 @@ fn factors_of_a_session_are_limited() {
         refused(world.run(Command::Patch(wanted))),
         Refusal::AboveCap(FACTORS_MAX as u64)
     );
-    // Another factor of a known method is accepted, so that a user who signs in again for months is
-    // not locked out.
+    // Repeating an existing method is allowed, so that reauthenticating never locks a user out.
     let wanted = one_more(&world, "otp");
     assert!(
         matches!(world.run(Command::Patch(wanted)), Outcome::Session(session) if session.factors.len() == FACTORS_MAX)

@@ -1,4 +1,4 @@
-//! Refresh token histories that depend on cluster time or on the order of log entries.
+//! Refresh token scenarios that depend on cluster time or on the order of log entries.
 
 use crate::tests::*;
 use crate::{DiskUse, OldSessions};

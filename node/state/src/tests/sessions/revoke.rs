@@ -216,8 +216,7 @@ fn excepted_session_goes_on_until_the_next_revocation() {
     assert_eq!(world.revoke_user("ann", Some(3)).outcome, Outcome::Count(1));
     assert!(!world.is_active(1) && world.is_active(3));
 
-    // An exception for a session that an earlier cutoff has ended does not revive it, and is not
-    // reported to the feed.
+    // Exempting an already revoked session does not revive it, and the feed omits the exemption.
     world.start("ann", 4);
     let applied = world.revoke_user("ann", Some(1));
     assert_eq!(applied.outcome, Outcome::Count(2));

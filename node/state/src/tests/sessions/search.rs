@@ -1,4 +1,4 @@
-//! The queries for operators who search for sessions.
+//! Session search queries.
 
 use crate::tests::*;
 use curfew_model::command::StartActor;
@@ -62,7 +62,7 @@ fn sessions_of_a_user_are_counted() {
     world.start("ann", 3);
     assert_eq!(counts(&world), (2, 1));
 
-    // Now the user has more sessions than are read.
+    // Exceed `DECODE_MAX`, so that the counts come from the indexes.
     (4..=20).for_each(|n| drop(world.start("ann", n)));
     (4..=10).for_each(|n| drop(world.run(revoke(Selector::SessionId(id(n))))));
     assert_eq!(counts(&world), (12, 8));

@@ -1,9 +1,9 @@
-//! The bound on the bytes of all sessions. In tests, 40,000 bytes are always allowed.
+//! The limit on total session size. In tests, the limit is at least 40,000 bytes.
 
 use crate::Loader;
 use crate::tests::*;
 
-/// A start with 5,000 bytes of attributes.
+/// Starts a session with 5,000 bytes of attributes.
 fn large(application: &str, n: u8) -> Command {
     let attributes = format!(r#"{{"a":"{}"}}"#, "x".repeat(4_992));
     Command::Start(Start {
@@ -17,7 +17,7 @@ fn full(bound: StateLimit) -> Refusal {
     Refusal::Overloaded(bound)
 }
 
-/// A cluster in which one application has as many sessions as it may.
+/// Creates a cluster in which one application has reached its byte limit.
 fn with_full_share() -> World {
     let mut world = World::with(|policy| policy.sessions_max = 30);
     world.run(Command::BoundSessionBytes(1_024));

@@ -1,4 +1,4 @@
-//! Session starts: refusals, evictions and repetitions.
+//! Starting sessions: rejections, evictions, and retries.
 
 use crate::tests::*;
 use curfew_model::command::EarlierLogin;
@@ -171,7 +171,7 @@ fn refused_start_at_the_limit_changes_nothing() {
     assert_eq!((applied.rows, applied.events), (Vec::new(), Vec::new()));
 }
 
-/// A login of `user` in the browser that has session `earlier`.
+/// Builds a login from a browser that already has session `previous`.
 fn login_after(earlier: u8, user: &str, n: u8) -> Start {
     Start {
         earlier: Some(EarlierLogin {

@@ -1,4 +1,4 @@
-//! The commands `FinalizeEndings` and `DeleteExpired`.
+//! The `FinalizeEndings` and `DeleteExpired` commands.
 
 use crate::tests::*;
 

@@ -1,4 +1,4 @@
-//! Revocations of all sessions that started before a moment.
+//! Revoking all sessions that started before a given time.
 
 use crate::COUNTED_EXACTLY_MAX;
 use crate::tests::*;
@@ -12,8 +12,7 @@ impl World {
     /// Starts one session for each of `n` users, all in the same millisecond.
     fn crowd(&mut self, prefix: &str, n: u32) {
         for i in 0..n {
-            // Spread the numbers like random ids, because the indexes use the first bytes as a
-            // hash.
+            // Scramble the ID, because the indexes use its first bytes as a hash.
             let number = u128::from(self.index)
                 .wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
                 .to_be_bytes();

@@ -55,7 +55,7 @@ fn shortened_lifetime_holds_in_an_earlier_state() {
     for (id, expires_at) in world.early_ends() {
         backup.end_early(&id, expires_at, after(5));
     }
-    // What has ended stays ended, even if the clock of the restore is behind.
+    // An expired session stays expired even if the restored cluster's clock is behind.
     let active = [0, 19, 21].map(|seconds| backup.count_active_at(after(seconds)));
     assert_eq!(active, [2, 2, 1]);
     let visitors = [19, 21].map(|seconds| backup.count_visitors_at(after(seconds)));
@@ -65,13 +65,12 @@ fn shortened_lifetime_holds_in_an_earlier_state() {
 #[test]
 fn ordinary_saves_are_no_early_ends() {
     let mut world = World::newest();
-    // A fixed end, rounded up to seconds.
+    // The client repeats a fixed deadline, rounding the TTL up to whole seconds.
     let fixed = world.save_for(1, "ada", ONE_DAY);
     for (passed_ms, left_ms) in [(HOUR + 1, 23 * HOUR), (HOUR - 1, 22 * HOUR)] {
         world.wait(passed_ms);
         world.expire_in(&fixed, left_ms);
     }
-    // `SET` and then `EXPIRE`.
     let in_two_steps = world.save_for(2, "bob", AskedLifetime::Any(()));
     world.wait(5);
     world.expire_in(&in_two_steps, HOUR);

@@ -38,7 +38,7 @@ impl World {
         world
     }
 
-    /// What the leader proposes when it has found these users, and has read all sessions.
+    /// Builds the final reindex command, which assigns these users to these keys.
     fn reread(&self, users: &[(u8, &str)]) -> Command {
         let sessions = users.iter().map(|(key, user)| {
             let session = self.state.session_by_token(&token(*key)).unwrap();

@@ -11,12 +11,12 @@ pub(crate) const PHP: SessionWriter = SessionWriter::ReadsOnItsConnection(());
 pub(crate) const EXPRESS: SessionWriter = SessionWriter::NewKeyIfEmpty(());
 pub(crate) const GORILLA: SessionWriter = SessionWriter::Unknown(());
 
-/// What a request has read, as the node remembers it for its connection.
+/// The position of a connection's most recent read of a key.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Read(LogIndex);
 
 impl World {
-    /// Reads a key as a node does.
+    /// Simulates a node reading a key.
     pub(crate) fn read_key(&mut self, key: u8) -> Read {
         if self.state.must_note_read(&token(key), "shop", self.now) {
             self.run(Command::NoteSessionRead(token(key)));
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// The user and the data of the active session under a key.
+    /// Returns the user and data of the key's active session.
     pub(crate) fn under(&self, key: u8) -> Option<(String, String)> {
         let session = self.state.active_by_token(&token(key), self.now)?;
         let data = self.state.data(session.rev)?.data;
@@ -87,8 +87,7 @@ pub(crate) fn found(user: &str, data: &str) -> Option<(String, String)> {
     Some((user.to_owned(), data.to_owned()))
 }
 
-/// The steps of two requests, a revocation and a login, in every order that keeps the steps of each
-/// request in order.
+/// Returns every interleaving of two page requests, a revocation, and a login.
 fn orders() -> Vec<Vec<&'static str>> {
     fn extend(
         rest: [&[&'static str]; 4],
@@ -143,7 +142,7 @@ fn no_order_revives_a_revoked_php_login() {
         }
         let at = |step| order.iter().position(|it| *it == step).expect("a step");
         let revoked = at("revoked");
-        // What was read after the revocation may be saved; what was read before it may not.
+        // A request may save only if it read the key after the revocation.
         let may_login = at("login read") > revoked;
         let may_page = at("page read") > revoked;
         let last = world.under(1).map(|(_, data)| data);
@@ -446,7 +445,7 @@ fn import_never_revives_or_overwrites() {
     }
     assert_eq!(world.under(2), None);
     assert_eq!(world.under(3), found("ann", "changed here"));
-    // Each refusal keeps the record of the revocation for longer.
+    // Each blocked import extends the tombstone's retention.
     for _ in 0..4 {
         world.wait(20 * HOUR);
         world.trim();
@@ -517,7 +516,7 @@ fn login_ends_the_visit_and_keeps_its_data() {
     assert!(reported(&applied).is_empty());
     assert_eq!(world.under(2), found("ann", "basket"));
     assert!(world.state.session_by_token(&token(1)).is_none());
-    // An application that keeps its token logs in under it.
+    // A login with a custom token can reuse the anonymous session's token.
     world.run(Command::Start(Start {
         session_id: id(3),
         ..visit

@@ -1,4 +1,4 @@
-//! Non-session keys: expiration, and the effects of a restore, a compromise, and a new secret.
+//! Expiration of non-session keys.
 
 use crate::tests::*;
 use curfew_model::command::{AskedLifetime, PlainChange, PlainWrite, SetPlain};

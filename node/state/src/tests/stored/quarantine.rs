@@ -1,4 +1,4 @@
-//! The quarantine of ended keys, and what the state records about an application.
+//! Key quarantine after a session ends, and the tracking of application behavior.
 
 use super::own_keys::{EXPRESS, GORILLA, PHP, Read};
 use crate::Behavior;

@@ -40,13 +40,14 @@ impl World {
     }
 }
 
-/// How many visitors are left of two, at each level. Earlier levels must stay as they are (G9).
+/// How many of two anonymous sessions survive a rejected write at each format level. Older levels
+/// must keep their behavior for compatibility.
 const LEFT: [(u32, u64); 2] = [(SEQUENCE_IDS_LEVEL - 1, 0), (SEQUENCE_IDS_LEVEL, 2)];
 
 #[test]
 fn data_that_cannot_fit_ends_no_visitor() {
     for (level, left) in LEFT {
-        // The key 1 has no session; the key 2 has one.
+        // Key 1 is empty, and key 2 has a session.
         for key in [1, 2] {
             let mut world = world_at(level, |policy| policy.data_total_max_bytes = 3_000);
             world.save_bytes(2, "ann", 2_000);
@@ -153,7 +154,8 @@ fn many_small_visitors_do_not_block_a_large_value() {
             data: Some(Blob(vec![0; 1].into())),
             ..start("ann", 1)
         };
-        // The first bytes select the hash bucket. The last ones keep the IDs apart from `id(n)`.
+        // The first bytes select the hash bucket, and the last byte prevents collisions with
+        // `id(n)`.
         (visitor.token.0[31], visitor.session_id.0[15]) = (0, 0);
         visitor.token.0[..2].copy_from_slice(&n.to_le_bytes());
         visitor.session_id.0[..2].copy_from_slice(&n.to_le_bytes());

@@ -1,4 +1,4 @@
-//! Writes under keys that depend on what was read, and the age of such writes.
+//! Optimistic transactions on stored sessions, and delayed or retried writes.
 
 use super::own_keys::Read;
 use crate::PUT_AGE_MAX_MS;

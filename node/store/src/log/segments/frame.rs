@@ -1,4 +1,4 @@
-//! A frame: what one sync adds to a segment.
+//! The frame format. Each sync appends one frame to a segment.
 //!
 //! `[crc32c u32][length u32][first index u64][committed flag u8][committed position (16)][run]`,
 //! all big-endian. The run is `length` bytes long and uses the layout in log/layout.rs, in which
@@ -12,10 +12,8 @@ use super::super::super::entry::LogPos;
 use super::super::super::fields::{FieldReader, SEAL_BYTES, seal_to, unseal};
 use curfew_model::domain::StoreUuid;
 
-/// The length of a header, in bytes.
 pub(super) const HEADER_BYTES: usize = SEAL_BYTES + 4 + 8 + 1 + LogPos::LEN;
 
-/// Where a frame is stored.
 #[derive(Clone, Copy)]
 pub(super) struct FramePlace {
     pub(super) store: StoreUuid,
@@ -33,12 +31,9 @@ impl FramePlace {
     }
 }
 
-/// What stands in front of the entries of a frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct FrameHeader {
-    /// The length of the run, in bytes.
     pub(super) run_bytes: u32,
-    /// The index of the first entry.
     pub(super) first: u64,
     /// The last committed position that was saved.
     pub(super) committed: Option<LogPos>,
@@ -57,7 +52,8 @@ impl FrameHeader {
         bytes
     }
 
-    /// Decodes the header at the beginning of `bytes`. Returns `None` if none was written there.
+    /// Decodes the header at the start of `bytes`, or returns `None` if it is invalid for
+    /// `location`.
     pub(super) fn decode(bytes: &[u8], place: FramePlace) -> Option<Self> {
         let mut fields = FieldReader(unseal(&place.key(), bytes.get(..HEADER_BYTES)?)?);
         let (run_bytes, first) = (fields.u32()?, fields.u64()?);

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// One read takes further frames until it has this many bytes.
+/// Adjacent frames are read together until they reach this size.
 const READ_BYTES: u64 = 256 * 1024;
 
-/// The entries of a frame that no later frame has replaced, and where the frame has its run.
+/// The location of a frame's entries, excluding any that a later frame replaced.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct StoredRun {
     pub(super) entries: Range<u64>,
@@ -14,16 +14,16 @@ pub(super) struct StoredRun {
     pub(super) bytes: Range<u64>,
 }
 
-/// The runs of all segments, in the order of the log.
+/// The runs of all segments, in log order.
 #[derive(Default)]
 pub(super) struct RunIndex {
     runs: VecDeque<StoredRun>,
-    /// The segment of the newest frame, and the index that follows its entries.
+    /// The newest frame's segment number and exclusive end index.
     end: Option<(u64, u64)>,
 }
 
 impl RunIndex {
-    /// Adds the run of the newest frame.
+    /// Adds a run, replacing any entries at or after its first index.
     pub(super) fn push(&mut self, run: StoredRun) {
         let first = run.entries.start;
         while self
@@ -40,13 +40,13 @@ impl RunIndex {
         }
     }
 
-    /// The index from which on only the segments count. `None` if they have no frame.
+    /// Returns the first index covered by the segments, or `None` if they have no frames.
     pub(super) fn begin(&self) -> Option<u64> {
         let first = self.runs.front().map(|run| run.entries.start);
         first.or(self.end.map(|(_, end)| end))
     }
 
-    /// The first runs with entries of `wanted`, as many as one read takes from one segment.
+    /// Returns the first runs that overlap `range` and can be fetched with a single read.
     pub(super) fn next_read(&self, wanted: &Range<u64>) -> Vec<StoredRun> {
         let at = self
             .runs
@@ -64,8 +64,8 @@ impl RunIndex {
             .collect()
     }
 
-    /// Forgets the oldest segment, if it has no entry after `upto`. Returns how many entries it had.
-    /// The segment of the newest frame stays, because that frame says where the log ends.
+    /// Removes the oldest segment if it has no entries after `upto`, and returns its entry count.
+    /// The newest frame's segment is never removed, because it records where the log ends.
     pub(super) fn forget(&mut self, segment: u64, upto: u64) -> Option<u64> {
         let own = self.runs.partition_point(|run| run.segment <= segment);
         let last = own.checked_sub(1).map(|last| &self.runs[last]);

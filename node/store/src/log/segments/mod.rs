@@ -1,10 +1,10 @@
 //! The log entries, stored in append-only files: `log/segments/<number>.seg`.
 //!
-//! A sync costs one write and one `fdatasync`, and each entry is written once. sled writes an entry
-//! about five times, and wakes seven threads twice for each sync.
+//! A sync costs one write and one `fdatasync`, and each entry is written once. By comparison, sled
+//! writes each entry about five times and wakes seven threads twice per sync.
 //!
-//! A segment is a sequence of frames (frame.rs). A truncation adds a frame, and a purge deletes whole
-//! segments. So no byte that was acknowledged is ever overwritten.
+//! A segment is a sequence of frames (see frame.rs). A truncation appends a frame and a purge
+//! deletes whole segments, so acknowledged data is never overwritten.
 
 mod frame;
 mod index;

@@ -1,4 +1,4 @@
-//! Finds the files of the segments, and reads entries from them.
+//! Reads entries from segment files.
 
 use super::super::super::entry::LogEntry;
 use super::super::super::error::StoreError;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(super) const EXTENSION: &str = "seg";
 
-/// Reads the segments. All clones see what the writer adds and deletes.
+/// A segment reader. Clones share their index with the writer.
 #[derive(Clone)]
 pub(in crate::log) struct Segments {
     pub(super) dir: PathBuf,
@@ -20,7 +20,6 @@ pub(in crate::log) struct Segments {
 }
 
 impl Segments {
-    /// Segments in `dir` that have no frame yet.
     pub(in crate::log) fn empty(dir: PathBuf) -> Self {
         Self {
             dir,
@@ -28,12 +27,12 @@ impl Segments {
         }
     }
 
-    /// The index from which on only the segments count. `None` if they have no frame.
+    /// Returns the first index covered by the segments, or `None` if they have no frames.
     pub(in crate::log) fn begin(&self) -> Option<u64> {
         self.index().begin()
     }
 
-    /// The entries of `wanted` that the segments have, in order. The CRC of each is checked.
+    /// Reads and verifies the stored entries in `range`.
     pub(in crate::log) fn entries(
         &self,
         mut wanted: Range<u64>,
@@ -48,7 +47,7 @@ impl Segments {
         reads.flat_map(layout::one_by_one)
     }
 
-    /// Reads runs that are in one segment.
+    /// Reads `runs`, which must all be in the same segment.
     fn read(&self, runs: &[StoredRun], wanted: &Range<u64>) -> Result<Vec<LogEntry>, StoreError> {
         let (Some(first), Some(last)) = (runs.first(), runs.last()) else {
             return Ok(Vec::new());

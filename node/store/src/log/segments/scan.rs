@@ -1,4 +1,4 @@
-//! Finds the frames of all segments when the store is opened. Changes nothing on the disk.
+//! Scans the segments for frames at startup, without modifying them.
 //!
 //! Each frame is synced before the next one is written, so a crash can tear only the last frame of
 //! the last segment, which was never acknowledged. Any other invalid frame indicates corruption.
@@ -14,18 +14,14 @@ use std::ops::Range;
 use std::path::Path;
 use std::{fs, io};
 
-/// The segments as they were found on the disk.
 pub(in crate::log) struct FoundSegments {
-    /// The numbers of the segments.
     pub(super) numbers: Range<u64>,
-    /// How many bytes of the last segment consist of complete frames.
+    /// The length of the last segment, excluding any torn frame.
     pub(super) whole_bytes: u64,
-    /// The header of the newest frame.
     newest: Option<FrameHeader>,
 }
 
 impl FoundSegments {
-    /// What a new directory has.
     pub(in crate::log) fn none() -> Self {
         Self {
             numbers: 0..0,
@@ -34,7 +30,7 @@ impl FoundSegments {
         }
     }
 
-    /// Reads all segments of the store `store`, and adds their frames to `segments`.
+    /// Reads all segment files and indexes their frames in `segments`.
     pub(in crate::log) fn scan(segments: &Segments, store: StoreUuid) -> Result<Self, OpenError> {
         let mut found = Self {
             numbers: numbers(&segments.dir)?,
@@ -62,13 +58,13 @@ impl FoundSegments {
         Ok(found)
     }
 
-    /// The committed position in the newest frame; `before` if there is no frame.
+    /// Returns the last frame's committed position, or `default` if there are no frames.
     pub(in crate::log) fn committed_or(&self, before: Option<LogPos>) -> Option<LogPos> {
         self.newest.map_or(before, |header| header.committed)
     }
 }
 
-/// The numbers of the segments in `dir`, which must have no gap.
+/// Returns the segment numbers in `dir`, or an error if there is a gap.
 fn numbers(dir: &Path) -> Result<Range<u64>, OpenError> {
     let failed = |error: io::Error| match error.kind() {
         io::ErrorKind::NotFound => OpenError::forgot(dir, "the directory is missing"),
@@ -93,7 +89,6 @@ fn numbers(dir: &Path) -> Result<Range<u64>, OpenError> {
     Ok(first..first.saturating_add(numbers.len() as u64))
 }
 
-/// The content of one segment.
 struct SegmentFile<'a> {
     path: &'a Path,
     bytes: &'a [u8],
@@ -112,13 +107,13 @@ impl SegmentFile<'_> {
         FrameHeader::decode(self.bytes.get(offset..)?, place)
     }
 
-    /// The whole frame at `offset`, if there is one.
+    /// Returns the frame at `offset`, if it is complete.
     fn frame_at(&self, offset: usize) -> Option<(FrameHeader, StoredRun)> {
         let header = self.header_at(offset)?;
         let start = offset + HEADER_BYTES;
         let end = start.checked_add(header.run_bytes as usize)?;
         let run = self.bytes.get(start..end)?;
-        // The reader checks the entries of all frames that cannot be torn.
+        // Only the last frame can be torn. Entries in other frames are verified when they are read.
         if self.is_last && end == self.bytes.len() {
             layout::entries_of(self.path, header.first, run, &(0..u64::MAX)).ok()?;
         }
@@ -131,7 +126,7 @@ impl SegmentFile<'_> {
         Some((header, run))
     }
 
-    /// Refuses bytes after the last whole frame, unless a crash can have left them.
+    /// Rejects bytes after the last complete frame, unless they could be a torn write.
     fn check_rest(&self, offset: usize) -> Result<(), OpenError> {
         let is_followed = || (offset + 1..self.bytes.len()).any(|at| self.header_at(at).is_some());
         if offset < self.bytes.len() && (!self.is_last || is_followed()) {

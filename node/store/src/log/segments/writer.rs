@@ -15,10 +15,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
-/// A segment of this many bytes gets no further frame. Appends wait while a segment is deleted, which
-/// takes longer for a large one.
+/// The size at which a new segment is started. It is small because deleting a segment blocks
+/// appends.
 const SEGMENT_BYTES: u64 = 4 << 20;
-/// The buffer of a frame keeps this much of its capacity for the next frame, bytes.
+/// The capacity that the frame buffer retains between frames.
 const BUFFER_KEPT_BYTES: usize = 512 * 1024;
 
 /// Collects entries into a frame, and makes it durable.
@@ -26,22 +26,20 @@ pub(in crate::log) struct SegmentWriter {
     segments: Segments,
     store: StoreUuid,
     syncer: Arc<dyn Syncer>,
-    /// The numbers of the segments on the disk.
     numbers: Range<u64>,
-    /// The last segment and its length. `None`: the next frame begins a new segment.
+    /// The open segment and its length, or `None` if the next frame starts a new segment.
     last: Option<(File, u64)>,
-    /// The next frame: room for its header, then its entries.
+    /// The pending frame: space for its header, followed by its entries.
     frame: Vec<u8>,
-    /// The indexes of these entries. If there are none, the log ends here.
+    /// The indexes in the pending frame. An empty range marks the end of the log.
     entries: Range<u64>,
     committed: Option<LogPos>,
-    /// Whether the next frame would change the log on the disk.
+    /// Whether the pending frame needs to be written.
     is_due: bool,
 }
 
 impl SegmentWriter {
-    /// Continues the segments that were found. Cuts off a torn frame. `next` is the index after the
-    /// end of the log.
+    /// Reopens the scanned segments for appending, discarding any torn frame.
     pub(in crate::log) fn resume(
         segments: Segments,
         found: FoundSegments,
@@ -52,8 +50,8 @@ impl SegmentWriter {
     ) -> Result<Self, StoreError> {
         let reopen = |number| {
             let path = path_of(&segments.dir, number);
-            // A killed process may have left a whole frame that it had not synced. It counts as
-            // durable from now on.
+            // A killed process may have left a complete but unsynced frame. Sync it, because it is
+            // treated as durable from now on.
             let opened = disk::private().open(&path).and_then(|file| {
                 file.set_len(found.whole_bytes)?;
                 file.sync_all()?;
@@ -87,14 +85,14 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// Lets the next frame remove every entry from the index `from` on.
+    /// Removes all entries at or after `from`, effective at the next sync.
     pub(in crate::log) fn truncate(&mut self, from: u64) -> Result<(), StoreError> {
         self.continue_at(from)?;
         self.is_due = true;
         Ok(())
     }
 
-    /// Puts the committed position into the next frames.
+    /// Sets the committed position to record in subsequent frames.
     pub(in crate::log) fn set_committed(&mut self, committed: Option<LogPos>) {
         self.committed = committed;
         self.is_due = true;
@@ -154,7 +152,7 @@ impl SegmentWriter {
         Ok(true)
     }
 
-    /// Creates the next segment, and makes its name durable.
+    /// Creates the next segment file and syncs its directory.
     fn create(&mut self) -> Result<File, StoreError> {
         let path = path_of(&self.segments.dir, self.numbers.end);
         let file = disk::private()
@@ -171,7 +169,7 @@ impl SegmentWriter {
         self.last.take_if(|(_, len)| *len > 0);
     }
 
-    /// Deletes the oldest segment if it has no entry after `upto`. Returns how many entries it had.
+    /// Deletes the oldest segment if it has no entries after `upto`, and returns its entry count.
     pub(in crate::log) fn delete_oldest(&mut self, upto: u64) -> Result<Option<u64>, StoreError> {
         let Some(entries) = self.segments.index().forget(self.numbers.start, upto) else {
             return Ok(None);
@@ -181,7 +179,7 @@ impl SegmentWriter {
             "the last segment is deleted"
         );
         let path = path_of(&self.segments.dir, self.numbers.start);
-        // The sync keeps the order of the deletions, so that a crash leaves no gap.
+        // Sync after each deletion, so that a crash can't reorder them and leave a gap.
         fs::remove_file(&path)
             .and_then(|()| disk::sync_parent(&path))
             .map_err(|error| StoreError::failed("delete", &path, error))?;

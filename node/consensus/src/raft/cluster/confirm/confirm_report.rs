@@ -8,24 +8,22 @@ use curfew_platform::clock::BootTime;
 use curfew_state::Accepting;
 use std::sync::Arc;
 
-/// A node that took part in a confirmation.
+/// One node's result in a confirmation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeConfirmed {
-    /// Its id.
     pub node_id: NodeId,
-    /// How it took part.
     pub reply: NodeReply,
-    /// What the node reports about the verifiers that follow it. If it did not report: how many
-    /// they were, according to its last message. `None`: not known.
+    /// The node's report on its verifiers. If the node did not report, this is estimated from its
+    /// last known counts, if any.
     pub verifiers: Option<Report>,
-    /// When its first report came that it has applied the revocation.
+    /// When the node first reported that it had applied the revocation.
     pub applied_at: Option<BootTime>,
-    /// When its report came that no verifier is left to wait for.
+    /// When the node reported that no verifiers remained to wait for.
     pub refused_at: Option<BootTime>,
 }
 
 impl NodeConfirmed {
-    /// A node that has not reported that it has applied the revocation.
+    /// Creates the result for a node that has not confirmed the revocation.
     #[must_use]
     pub fn unconfirmed(node_id: NodeId, reply: NodeReply, verifiers: Option<Report>) -> Self {
         Self {
@@ -38,17 +36,17 @@ impl NodeConfirmed {
     }
 }
 
-/// How a node took part in a confirmation.
+/// A node's status in a confirmation. Unless it is `Applied`, the confirmation waits for the node's
+/// lease to expire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NodeReply {
-    /// It has applied the revocation.
+    /// The node has applied the revocation.
     Applied,
-    /// It responded, but had not applied the revocation. The confirmation waited until its lease
-    /// expired.
+    /// The node responded, but has not applied the revocation.
     Behind,
-    /// It did not respond. The confirmation waited until its lease expired.
+    /// The node did not respond.
     Silent,
-    /// It left the cluster recently. The confirmation waited until its lease expired.
+    /// The node recently left the cluster.
     Left,
 }
 
@@ -58,7 +56,7 @@ const SILENT: u8 = 1;
 const GONE: u8 = 2;
 const EXPIRED: u8 = 3;
 
-/// The form of a report for other nodes.
+/// Converts a report to its wire format.
 pub(crate) fn encode_report(report: Report) -> ConfirmReport {
     let Report {
         complete,
@@ -107,8 +105,7 @@ pub(crate) fn encode_report(report: Report) -> ConfirmReport {
     }
 }
 
-/// Reads the report of another node. An unknown doubt counts as `Forgotten`, and an unknown reason
-/// as `Silent`.
+/// Decodes a peer's report. Unknown reason codes fall back to `Evicted` or `Unresponsive`.
 pub(crate) fn decode_report(report: ConfirmReport) -> Report {
     let ConfirmReport {
         complete,
@@ -157,56 +154,53 @@ pub(crate) fn decode_report(report: ConfirmReport) -> Report {
     }
 }
 
-// Verifiers that may accept while stale and cannot be counted: only the node that a verifier
-// follows knows its stream. When that node is silent, removed or restarted, no node knows it. But
-// the replicated state records which API keys have such verifiers, so every node can name those
-// keys. A confirmation does not wait for these verifiers: only the time that they have declared
-// themselves limits how long they accept.
+// Only the node that serves a verifier's stream knows about it, so the verifier becomes untracked
+// if that node is unreachable, removed, or restarted. However, the replicated state records which
+// API keys have verifiers that accept JWTs while stale, so any node can list those keys.
+// Confirmations do not wait for such verifiers, which are limited only by the acceptance period
+// that they declared.
 
 /// The maximum number of groups listed in a response. Any additional groups are only counted.
 pub(crate) const UNVOUCHED_MAX: usize = 64;
-/// The largest `max_staleness` that a policy can have had when an earlier stream was lost,
-/// milliseconds.
+/// The largest `max_staleness` that any policy allows. It is assumed for streams from before a
+/// restart.
 const WIDEST_STALENESS_MS: u64 = 60_000;
 
-/// Verifiers that may accept while stale and cannot be counted.
+/// Verifiers that may accept JWTs while stale and that no node's report accounts for.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct UnboundedVerifiers {
-    /// At most `UNVOUCHED_MAX` groups, by node.
+    /// At most `UNTRACKED_GROUPS_MAX` groups, ordered by node.
     pub groups: Vec<UnvouchedGroup>,
-    /// How many further groups there are.
+    /// The number of groups beyond the limit.
     pub more: u64,
 }
 
-/// The verifiers of one API key that followed one node.
+/// The untracked verifiers for one API key on one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnvouchedGroup {
-    /// The node that cannot account for them, or could not be asked.
     pub node_id: NodeId,
-    /// Their API key. `None`: the node that ran the confirmation has not applied the revocation,
-    /// and cannot tell which keys have such verifiers.
+    /// The API key, or `None` if the reason is [`UntrackedReason::KeysUnknown`].
     pub key: Option<Arc<Accepting>>,
-    /// Why they cannot be counted.
     pub why: WhyUnvouched,
 }
 
-/// Why a node cannot account for the verifiers that accept while stale.
+/// The reason a node cannot account for verifiers that accept JWTs while stale.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhyUnvouched {
     /// The node has not reported that it has applied the revocation.
     Node(NodeReply),
-    /// The process of the node has run for a shorter time than the verifiers may accept, and their
-    /// key was recorded before the process caught up. They may have followed the previous process.
+    /// The node restarted within the verifiers' acceptance period, and they may have been
+    /// subscribed before the restart.
     Restarted,
-    /// More such verifiers have left the node at once than it remembers.
+    /// Too many verifiers disconnected at once, so the node evicted some from its lease table.
     Forgotten,
-    /// The node that ran the confirmation does not know all keys itself.
+    /// The coordinating node has not applied the revocation, so it may be missing some API keys.
     KeysUnknown,
 }
 
 impl UnboundedVerifiers {
-    /// Combines the reports of the nodes with the API keys that this node knows. `behind` is the id
-    /// of this node if it has not applied the revocation: then there may be further keys.
+    /// Finds the API keys that each node's report cannot account for. `lagging_node` is this node's
+    /// ID if it has not applied the revocation, in which case `keys` may be incomplete.
     #[must_use]
     pub(crate) fn collect<'a>(
         nodes: &[NodeConfirmed],
@@ -238,7 +232,7 @@ impl UnboundedVerifiers {
     }
 }
 
-/// Why a node cannot account for the verifiers of a key; `None` when it has counted them all.
+/// Returns the reason a node cannot account for an API key's verifiers, or `None` if it can.
 fn why_unvouched(node: &NodeConfirmed, key: &Accepting) -> Option<WhyUnvouched> {
     let report = match (&node.verifiers, node.reply) {
         (Some(report), NodeReply::Applied) => report,
@@ -248,9 +242,8 @@ fn why_unvouched(node: &NodeConfirmed, key: &Accepting) -> Option<WhyUnvouched> 
         .saturating_add(lease_ms(key.accept_seconds.saturating_mul(1000)));
     match report.accepting_known_ms {
         0 => Some(WhyUnvouched::Forgotten),
-        // A node publishes the record of a key before a verifier with that key gets a lease from
-        // it. So a key that was recorded after `caught_up` had no verifiers on the previous
-        // process.
+        // A node grants no lease for an API key until it has published that key's record. A key
+        // recorded after `caught_up_index` therefore had no verifiers before the restart.
         known_ms if known_ms < accepts_ms && key.index <= report.caught_up => {
             Some(WhyUnvouched::Restarted)
         }

@@ -33,8 +33,8 @@ use tokio::task::JoinSet;
 
 /// The maximum number of concurrent confirmations on a node. Additional ones are queued.
 pub const CONFIRMS_MAX: usize = 256;
-/// How long a confirmation waits for a place. Then it is refused, before anything is revoked. As
-/// long as all nodes and verifiers respond, a confirmation takes only some milliseconds.
+/// How long to wait for a permit before rejecting the request without revoking anything. A
+/// confirmation normally takes only a few milliseconds.
 const PLACE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How many confirmations from other nodes may wait on a node. Beyond this limit, the caller
 /// immediately gets the current status and asks again.
@@ -42,41 +42,35 @@ const PLACE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// One node's confirmations can use half of the in-flight requests of its connection to a peer. The
 /// other half stays available for requests such as the read index, which keeps the node fresh.
 const CONFIRM_WAITS_MAX: usize = 3 * CONFIRMS_MAX;
-/// How long ago a confirmation can have begun at most, milliseconds. This is more than the longest
-/// lease.
+/// Caps the age that a peer can claim for a confirmation. This exceeds the longest possible lease.
 const ASKED_MAX_MS: u64 = 120_000;
-/// How long before the timer a member must report, milliseconds, so that its report arrives in
-/// time.
+/// Members report this long before the deadline so that the report arrives in time.
 const REPORT_BEFORE_MS: u64 = 100;
-/// How long a member waits between two reports, milliseconds. If the member fails, its last report
-/// is at most this old.
+/// The interval between a member's reports. If the member fails, its last report is at most this
+/// old.
 const REPORT_EVERY_MS: u64 = 500;
-/// The same while a caller watches the confirmation.
+/// The report interval while a caller is watching the confirmation's progress.
 const REPORT_TO_WATCHER_EVERY_MS: u64 = 100;
-/// How long to wait before a member that could not report is asked again, milliseconds.
 const ASK_AGAIN_MS: u64 = 50;
-/// How long a member may take to count its verifiers, milliseconds.
+/// The timeout for querying a member's legacy verifier count.
 const COUNT_TIMEOUT_MS: u64 = 500;
-/// How many reports of members may be queued.
 const REPORTS_MAX: usize = 64;
 
-/// The place of one confirmation among [`CONFIRMS_MAX`]. The caller must take it before it proposes
-/// the write. Otherwise a write that was done could be reported as refused.
+/// A permit to run one of at most [`CONFIRMS_MAX`] confirmations. Acquire it before proposing the
+/// write, or an applied write could be reported as rejected.
 pub struct ConfirmPlace(OwnedSemaphorePermit);
 
-/// A completed write that is to be confirmed.
+/// A committed write to confirm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Confirmable {
-    /// The log index of the write.
     pub(crate) index: LogIndex,
-    /// When this node knew that the write is committed.
+    /// When this node learned that the write was committed.
     pub(crate) known: BootTime,
-    /// The largest `max_staleness` under which a lease may still be valid, milliseconds.
+    /// The largest `max_staleness` that an outstanding lease may rely on.
     pub(crate) lease_bound_ms: u64,
 }
 
 impl Confirmable {
-    /// Describes a write that this node has proposed.
     #[must_use]
     pub fn from_done(done: &Done) -> Self {
         Self {
@@ -87,29 +81,28 @@ impl Confirmable {
     }
 }
 
-/// The result of a confirmation. No node and no counted verifier accepts what was revoked, except
-/// verifiers that accept while stale.
+/// The result of a confirmation. Only verifiers that accept JWTs while stale can still accept the
+/// revoked sessions.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Confirmed {
-    /// `true` if every lease was accounted for; `false` if the timer has waited until the leases
-    /// expired.
+    /// True if every lease was accounted for, or false if the confirmation had to wait for the
+    /// leases to expire.
     pub early: bool,
-    /// The nodes that took part, by id.
+    /// The participating nodes, sorted by ID.
     pub nodes: Vec<NodeConfirmed>,
-    /// Whether nodes may have left the cluster unnoticed. That is so when the node that ran the
-    /// confirmation has started, or installed a snapshot, a short time ago.
+    /// True if `nodes` may be missing removed members, because this node recently started or
+    /// installed a snapshot.
     pub leavers_unknown: bool,
-    /// Verifiers that may accept while stale and could not be counted.
     pub unbounded_verifiers: UnboundedVerifiers,
 }
 
-/// The report of one member; `None` if the member has not applied the index.
+/// A member's ID and report. The report is `None` if the member has not applied the index.
 type MemberReport = (NodeId, Option<Report>);
 
-/// What the members have reported so far. A member that has not reported is [`NodeReply::Silent`].
+/// The reports received so far. Members that have not reported are
+/// [`NodeConfirmStatus::Unresponsive`].
 pub type Reports = BTreeMap<NodeId, NodeConfirmed>;
 
-/// Adds the report of a member, which came at `now`.
 fn note_report(all: &mut Reports, (node_id, report): MemberReport, now: BootTime) {
     let node = match report {
         Some(report) => NodeConfirmed {
@@ -127,18 +120,18 @@ fn note_report(all: &mut Reports, (node_id, report): MemberReport, now: BootTime
     all.insert(node_id, node);
 }
 
-/// Runs confirmations, and reports to those of other nodes.
+/// Runs this node's confirmations and responds to those of other nodes.
 pub(crate) struct Confirmations {
     local: Arc<Local>,
     calls: Arc<Calls>,
     hub: Hub,
     applied: AppliedIndex,
     followers: Arc<FollowerCounts>,
-    /// Present and departed members, according to the applied log.
+    /// Current and former members, according to the applied log.
     member_history: Arc<Mutex<MemberHistory>>,
-    /// The places for the confirmations that this node runs.
+    /// Limits the confirmations that this node runs.
     places: Arc<Semaphore>,
-    /// The places for the confirmations of other nodes that wait on this node.
+    /// Limits the requests from other nodes that can wait on this node.
     wait_places: Semaphore,
 }
 
@@ -167,12 +160,11 @@ impl Confirmations {
         }
     }
 
-    /// The number of confirmations that this node is currently running.
     pub(crate) fn under_way(&self) -> u64 {
         CONFIRMS_MAX.saturating_sub(self.places.available_permits()) as u64
     }
 
-    /// Describes an earlier write that is to be confirmed from now on.
+    /// Prepares to confirm an earlier write. The lease timer starts now.
     pub(crate) fn confirmable(&self, index: LogIndex) -> Confirmable {
         let known = self.local.clock.boot();
         Confirmable {
@@ -182,7 +174,7 @@ impl Confirmations {
         }
     }
 
-    /// Reserves a place for a confirmation; `None` when no place becomes free in time.
+    /// Acquires a confirmation permit, or returns `None` on timeout.
     pub(crate) async fn place(&self) -> Option<ConfirmPlace> {
         timeout(PLACE_WAIT_MAX, self.places.clone().acquire_owned())
             .await
@@ -197,7 +189,7 @@ impl Confirmations {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Puts each report into `received`, where the caller can watch them arrive.
+    /// Runs a confirmation, publishing each member's report to `progress` as it arrives.
     pub(crate) async fn confirm(
         self: &Arc<Self>,
         what: Confirmable,
@@ -222,15 +214,15 @@ impl Confirmations {
                     .await
             });
         };
-        // Ask all members at once: this node may be behind while the others are not.
+        // Poll all members immediately, because they may have applied the entry before this node.
         let asked = self.member_history().members().clone();
         asked.iter().copied().for_each(&mut ask);
         let silent = |id| (id, NodeConfirmed::unconfirmed(id, NodeReply::Silent, None));
         received.send_replace(asked.iter().copied().map(silent).collect());
         self.collect_until_applied(&mut reports, &received, what.index, until)
             .await;
-        // Read the members from a state that has the revocation: a node that joins later starts
-        // after the revocation.
+        // Read the membership again after applying the revocation. Any node that joins later will
+        // already have it.
         let (members, left, leavers_unknown) = {
             let (member_history, now) = (self.member_history(), clock.boot());
             (
@@ -273,7 +265,7 @@ impl Confirmations {
         }
     }
 
-    /// The verifiers of a node that does not report them itself. None of them counts as having
+    /// Estimates a report from a node's last known verifier counts, assuming that no verifier has
     /// acknowledged.
     fn last_known(&self, node_id: NodeId, what: Confirmable) -> Option<Report> {
         let own = node_id == self.local.node_id();
@@ -291,16 +283,16 @@ impl Confirmations {
         })
     }
 
-    /// The verifiers that may accept while stale and cannot be counted. A state that has the
-    /// revocation also has every API key that was recorded before it. If this node has not applied
-    /// the revocation, the result says so.
+    /// Lists the unbounded verifiers that the reports may have missed. Once this node has applied
+    /// the revocation, its state contains every relevant API key. Otherwise, the result marks the
+    /// keys as unknown.
     fn unbounded_verifiers(&self, nodes: &[NodeConfirmed], index: LogIndex) -> UnboundedVerifiers {
         let state = self.local.view.read();
         let behind = (state.last_applied() < index).then(|| self.local.node_id());
         UnboundedVerifiers::collect(nodes, state.accepting(), behind)
     }
 
-    /// Collects reports until this node has applied the index, or until the timer expires.
+    /// Collects reports until this node has applied `index` or the deadline passes.
     async fn collect_until_applied(
         &self,
         reports: &mut mpsc::Receiver<MemberReport>,
@@ -319,8 +311,8 @@ impl Confirmations {
         }
     }
 
-    /// Collects reports until all members report that no verifier is left, or until the timer
-    /// expires. Returns whether all members did.
+    /// Collects reports until every member reports completion. Returns `false` if the deadline
+    /// passes first.
     async fn collect_until_complete(
         &self,
         members: &[NodeId],
@@ -362,16 +354,15 @@ impl Confirmations {
                     None => std::future::pending().await,
                 }
             };
-            // The loop reads the clock again: how long a wait was meant to last is not a
-            // measurement.
+            // The loop reads the clock again instead of trusting the timeout's duration.
             if let Ok(report) = timeout(time_until_past(now, wake_at), next).await {
                 received.send_modify(|all| note_report(all, report, clock.boot()));
             }
         }
     }
 
-    /// Asks one member again and again, until it reports that no verifier is left, or until the
-    /// time is up. Sends each report to `sender`.
+    /// Polls a member until it reports completion or the deadline passes. Sends each report to
+    /// `sender`.
     async fn ask_to_confirm(
         &self,
         id: NodeId,
@@ -414,16 +405,16 @@ impl Confirmations {
             if responded_at.plus_ms(ASK_AGAIN_MS) >= until {
                 return;
             }
-            // A member that has waited can be asked again at once. A member that responds sooner
-            // has no place for this confirmation, or cannot be reached.
+            // An early response means that the member is out of permits or unreachable, so back off
+            // before polling again.
             if responded_at.ms_since(now) < wait_ms {
                 sleep(Duration::from_millis(ASK_AGAIN_MS)).await;
             }
         }
     }
 
-    /// The report of this node, made when all verifiers have acknowledged, or at `until`. `asked`
-    /// is when the confirmation began. `None` if this node has not applied the index by then.
+    /// Returns this node's report once all its verifiers have acknowledged or the deadline passes.
+    /// Returns `None` if this node has not applied `index` by then.
     async fn report(&self, index: LogIndex, asked: BootTime, until: BootTime) -> Option<Report> {
         if self.applied_by(index, until).await {
             Some(self.hub.confirm(index, asked, until).await)
@@ -432,7 +423,7 @@ impl Confirmations {
         }
     }
 
-    /// Waits until this node has applied an index. Returns `false` if it has not by `until`.
+    /// Waits until this node has applied `index`. Returns `false` if the deadline passes first.
     async fn applied_by(&self, index: LogIndex, until: BootTime) -> bool {
         let clock = &self.local.clock;
         while self.applied.get() < index {
@@ -445,8 +436,8 @@ impl Confirmations {
         true
     }
 
-    /// How many verifiers do not know changes, and accept the older JWTs of a changed session until
-    /// these expire. `None` if a member did not answer.
+    /// Counts the cluster's verifiers that do not support session changes. Returns `None` if any
+    /// member fails to respond.
     pub(crate) async fn older_verifiers(&self) -> Option<u64> {
         let own = self.local.node_id();
         let members = self.member_history().members().clone();
@@ -464,7 +455,7 @@ impl Confirmations {
         others.map(|others| others.saturating_add(self.hub.without_changes()))
     }
 
-    /// Responds to a member that runs a confirmation.
+    /// Handles another member's request for this node's report.
     pub(crate) async fn respond(&self, ask: &AskConfirm) -> Answered {
         let now = self.local.clock.boot();
         let place = self.wait_places.try_acquire();
@@ -485,8 +476,8 @@ impl Confirmations {
     }
 }
 
-/// The time from one moment to another, plus a microsecond, so that the later moment has certainly
-/// passed.
+/// Returns the time until `deadline`, plus one microsecond to ensure that the deadline has passed
+/// after the sleep.
 fn time_until_past(from: BootTime, until: BootTime) -> Duration {
     Duration::from_micros(until.us_since(from).saturating_add(1))
 }

@@ -7,22 +7,21 @@
 
 use curfew_model::domain::LogIndex;
 
-/// After this many checks, an entry has waited long: 2 s, at 5 checks per second.
+/// An entry is slow if it stays unapplied for this many checks (2 s at 5 checks per second).
 const LONG_WAIT_CHECKS: u32 = 10;
 
-/// Watches one committed entry after the other. It counts checks, not time, because a machine that
-/// stood still does not have a slow disk.
+/// Tracks one committed entry at a time. It counts checks instead of elapsed time, so that a paused
+/// machine is not mistaken for a slow disk.
 #[derive(Default)]
 pub(crate) struct DiskPace {
-    /// The entry that waits to be applied, and the number of checks so far.
+    /// The tracked entry's index, and the number of checks for which it has been unapplied.
     waiting: Option<(LogIndex, u32)>,
-    /// The total number of checks in the long waits since the last short wait.
+    /// The total number of checks spent on consecutive slow entries.
     slow_looks: u32,
 }
 
 impl DiskPace {
-    /// Compares the committed with the applied index. Returns for how many checks the disk has been
-    /// slow.
+    /// Records a check and returns the number of checks for which the disk has been slow.
     pub(crate) fn count_slow_checks(&mut self, committed: LogIndex, applied: LogIndex) -> u32 {
         let Some((index, looks)) = self.waiting else {
             self.waiting = (committed > applied).then_some((committed, 1));
@@ -46,7 +45,7 @@ impl DiskPace {
 mod tests {
     use super::*;
 
-    /// The result after `waits` entries that waited for `looks` checks each.
+    /// Simulates entries that each take `checks` checks to apply, and returns the final count.
     fn after(pace: &mut DiskPace, waits: u64, looks: u32) -> u32 {
         for _ in 0..waits {
             (0..looks).for_each(|_| _ = pace.count_slow_checks(2, 1));

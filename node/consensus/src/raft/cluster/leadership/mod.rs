@@ -32,61 +32,55 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How long a member may take to respond, milliseconds.
 const ASK_TIMEOUT_MS: u64 = 300;
-/// How long a leader with a full disk waits before it transfers the leadership, milliseconds. In
-/// that time the store deletes its ballast file: the vote for the next leader needs the space.
+/// How long a leader with a full disk waits before transferring leadership. This gives the store
+/// time to delete its ballast file, which frees the space needed to persist a vote.
 const BALLAST_MS: u64 = 700;
-/// The shortest time between two transfers, milliseconds: writes wait until the next leader is
-/// elected.
+/// Minimum time between transfers, because each one blocks writes until the new leader is elected.
 const TRANSFER_PAUSE_MS: u64 = 10_000;
 /// A leader transfers leadership after its disk has been slow for this many checks, which take at
 /// least 10 s. A member whose disk was slow for even one check is not a candidate.
 const SLOW_CHECKS: u32 = 50;
-/// How long a node with a bad disk leaves an election to the others, milliseconds. Then it
-/// campaigns too, because nothing can be revoked without a leader.
+/// How long a node with an unhealthy disk waits for another node to be elected. It then campaigns
+/// anyway, because nothing can be revoked without a leader.
 const STAND_BACK_MS: u64 = 1_500;
-/// How long to wait until a transfer of the leadership is complete, milliseconds.
 const TRANSFER_WAIT_MS: u64 = 2_000;
-/// How many of the last leaders a node remembers.
 const LEADERS_MAX: usize = 16;
 
-/// A leader that a node has seen.
+/// An entry in this node's history of leaders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderSeen {
-    /// Its id.
     pub node_id: NodeId,
-    /// The term in which it began to lead.
+    /// The term in which the leader was elected.
     pub term: u64,
-    /// When the node first saw it as the leader, by cluster time.
+    /// When this node learned of the leader, in cluster time.
     pub at: Timestamp,
 }
 
-/// Why a node should not lead, from the least to the most serious reason.
+/// A reason a node should not be the leader, in order of increasing severity.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, thiserror::Error)]
 pub(crate) enum Unfit {
     #[error("the disk is slow")]
     SlowDisk,
     #[error("the wall clock disagrees with those of the other members")]
     WrongClock,
-    /// The leader's disk decides whether a session can start.
+    /// No session can start while the leader's disk is full.
     #[error("the disk is full")]
     FullDisk,
     #[error("the node does not respond")]
     NoAnswer,
 }
 
-/// The leadership of this node, and how fit the node is for it.
+/// Tracks leader changes and decides whether this node should be the leader.
 pub(crate) struct Leadership {
     local: Arc<Local>,
     calls: Arc<Calls>,
     monitor: Arc<MemberMonitor>,
     reads: Arc<Reads>,
-    /// The last result of [`DiskPace`].
+    /// The latest result from the [`SlowDiskDetector`].
     disk_slow_looks: AtomicU32,
-    /// How often this node has seen the leader change.
     leader_changes: AtomicU64,
-    /// The last leaders, the newest first.
+    /// Recent leaders, newest first.
     leaders: Mutex<VecDeque<LeaderSeen>>,
     better_place: Mutex<BetterPlace>,
 }
@@ -132,8 +126,8 @@ impl Leadership {
         self.leader_changes.load(Ordering::Relaxed)
     }
 
-    /// If this node leads and should not: the fitter member that should lead instead. `last` is the
-    /// time of the last transfer.
+    /// If this node is the leader but another member is healthier or better placed, returns that
+    /// member and updates `last_transfer`.
     pub(crate) async fn fitter_leader(&self, last: &mut Option<BootTime>) -> Option<NodeId> {
         let (now, placed) = (self.local.clock.boot(), self.better_placed());
         if !self.local.is_leader() || last.is_some_and(|at| now.ms_since(at) < TRANSFER_PAUSE_MS) {
@@ -148,7 +142,8 @@ impl Leadership {
             tracing::info!(to, "transferring the leadership to a better-placed node");
             return Some(to);
         };
-        // Among members with the same fault, the leadership would move in circles.
+        // Require a strictly healthier member, or leadership would bounce between members with the
+        // same fault.
         let (_, to) = self
             .fittest(None)
             .await
@@ -161,7 +156,7 @@ impl Leadership {
         Some(to)
     }
 
-    /// On the leader: a voter that has long been a better place than this node.
+    /// Returns a voter that has consistently been better placed than this leader.
     fn better_placed(&self) -> Option<NodeId> {
         let (local, voters) = (&self.local, self.local.other_voters());
         let others = (self.monitor.replication_lags().into_iter())
@@ -171,7 +166,7 @@ impl Leadership {
         better.choose_leader(local.place(), others, local.clock.boot())
     }
 
-    /// Transfers the leadership to a voter; without `to`, to the fittest one.
+    /// Transfers leadership to the given voter, or to the healthiest one if `to` is `None`.
     pub(crate) async fn transfer(&self, to: Option<NodeId>) -> Changed {
         let (raft, membership) = leading(&self.local)?;
         let facts = self.monitor.member_facts();
@@ -217,7 +212,7 @@ impl Leadership {
         Ok(self.reads.applied())
     }
 
-    /// Checks how long committed entries wait until they are applied.
+    /// Updates the slow disk detector with the current committed and applied indexes.
     pub(crate) fn look_at_disk(&self, pace: &mut DiskPace) {
         let Some(raft) = self.local.raft() else {
             return;
@@ -236,9 +231,9 @@ impl Leadership {
         );
     }
 
-    /// Whether this node may start an election. It stands back while its disk is bad, unless it has
-    /// heard no leader for [`STAND_BACK_MS`]. `unheard` is the time since the last heartbeat: a leader
-    /// whose transfer has failed still answers reads, but takes no writes.
+    /// Returns whether this node may start an election. A node with an unhealthy disk waits until
+    /// it has had no leader for [`CAMPAIGN_DELAY_MS`]. Staleness alone cannot detect that, because
+    /// after a failed transfer the leader still serves reads but rejects writes.
     pub(crate) fn may_campaign(&self, unheard: Duration) -> bool {
         let reading = self.local.clock.reading();
         let silent_ms = self
@@ -249,11 +244,12 @@ impl Leadership {
         let time_limit = Duration::from_millis(STAND_BACK_MS + self.local.slack_ms());
         let fit = self.disk_fault(SLOW_CHECKS).is_none()
             || Duration::from_millis(silent_ms).max(unheard) >= time_limit;
-        // A member with a newer disk must lead, so that the cluster keeps what only that disk has.
+        // If this node's disk was rolled back, another member must lead, or newer entries could be
+        // lost.
         fit && !self.local.disks.went_back()
     }
 
-    /// Responds to a `Propose` request without commands: with what is wrong with the disk.
+    /// Reports this node's disk fault, if any, in response to an empty `Propose` request.
     pub(crate) fn respond_disk_fault(&self) -> Answered {
         let code = self.disk_fault(1).map(|fault| {
             if fault == Unfit::FullDisk {
@@ -268,9 +264,9 @@ impl Leadership {
         })
     }
 
-    /// On the leader: the reachable voter that should lead instead, and the reason why it is not
-    /// fully fit, if there is one. Among equal voters, it is the one that lacks the fewest entries.
-    /// With `only`, no other voter is considered.
+    /// Returns the healthiest reachable voter other than this node, along with its fault, if any.
+    /// Ties go to the voter with the least lag. If `candidate` is set, only that voter is
+    /// considered.
     async fn fittest(&self, only: Option<NodeId>) -> Option<(Option<Unfit>, NodeId)> {
         let membership = self.local.effective_membership()?;
         let facts = self.monitor.member_facts();
@@ -306,8 +302,8 @@ impl Leadership {
             .map(|(fault, _, id)| (fault, id))
     }
 
-    /// What is wrong with the disk of this node. The disk counts as slow after `slow_looks` checks
-    /// that found it slow.
+    /// Returns this node's disk fault, if any. The disk is considered slow after `threshold` slow
+    /// checks.
     fn disk_fault(&self, slow_looks: u32) -> Option<Unfit> {
         let slow = self.disk_slow_looks.load(Ordering::Relaxed) >= slow_looks;
         if self.local.store.health.writable() {
@@ -317,8 +313,8 @@ impl Leadership {
         }
     }
 
-    /// On the leader: whether its own wall clock is the wrong one. If all wall clocks agree, no
-    /// other member is fitter.
+    /// Returns a fault if this leader's wall clock is an outlier. If all wall clocks agree, a
+    /// transfer would not help.
     fn clock_fault(&self) -> Option<Unfit> {
         self.local.time.disbelief()?;
         let clocks: Vec<_> = self
@@ -331,7 +327,8 @@ impl Leadership {
     }
 }
 
-/// The running engine and the effective membership, if this node leads.
+/// Returns the Raft handle and the effective membership, or an error if this node is not the
+/// leader.
 pub(crate) fn leading(
     local: &Local,
 ) -> Result<(&Raft, Arc<StoredMembershipOf<Engine>>), MembershipError> {
@@ -343,7 +340,7 @@ pub(crate) fn leading(
     Ok((raft, membership))
 }
 
-/// Logs each new leader once, and counts the changes.
+/// Logs and counts leader changes.
 pub(crate) async fn watch_leader(leadership: Arc<Leadership>) {
     let Some(raft) = leadership.local.raft() else {
         return;
@@ -369,8 +366,7 @@ pub(crate) async fn watch_leader(leadership: Arc<Leadership>) {
     }
 }
 
-/// Whether a wall clock is more than 5 s away from the lower median of all wall clocks. Offsets are
-/// relative to the clock of this node, milliseconds.
+/// Returns whether a clock offset is more than 5 s from the lower median of all offsets.
 fn is_far_from_median(offset_ms: i64, all_ms: &[i64]) -> bool {
     lower_median(all_ms).is_some_and(|median| offset_ms.abs_diff(median) > STEP_MS)
 }
@@ -448,7 +444,7 @@ mod tests {
     async fn full_leader_hands_on_to_member_with_room() {
         let nodes =
             TestNode::together(vec![Plan::new(1).full(), Plan::new(2).full(), Plan::new(3)]).await;
-        // Node 1 refuses writes until it has heard that it leads no more.
+        // Node 1 rejects writes until it learns that it is no longer the leader.
         wait_for("only the node with room leads", || {
             let leading = nodes.iter().map(|node| node.cluster.is_leader());
             leading.eq([false, false, true])

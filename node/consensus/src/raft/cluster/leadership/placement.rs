@@ -6,19 +6,20 @@ use curfew_model::domain::{LogIndex, NodeId};
 use curfew_platform::clock::BootTime;
 use std::cmp::Reverse;
 
-/// How long a voter must be the better place before it gets the leadership, milliseconds.
+/// How long a voter must remain better placed before leadership is transferred to it.
 const LASTING_MS: u64 = 10_000;
-/// A transfer must save this much of a write's time, microseconds, and a fifth of it. Otherwise the
-/// leader would wander among equal places.
+/// Transfer leadership only if write latency drops by at least this much, and by 20%. Otherwise,
+/// leadership would bounce between similar voters.
 const SAVING_MIN_US: u64 = 5_000;
 
-/// The voter that has been the better place without a break, and since when.
+/// Tracks which voter is better placed than the leader, and since when.
 #[derive(Default)]
 pub(crate) struct BetterPlace(Option<(NodeId, BootTime)>);
 
 impl BetterPlace {
-    /// Looks at the places of the other voters that answer, and at how many entries each lacks. Returns
-    /// one when it should lead. A transfer to one that lags would fail, and stop the writes until an election.
+    /// Returns the voter that should take over, if any, given each reachable voter's placement and
+    /// lag. Lagging voters are skipped, because the transfer would fail and block writes until the
+    /// next election.
     pub(crate) fn choose_leader(
         &mut self,
         own: Place,
@@ -28,7 +29,8 @@ impl BetterPlace {
         let others =
             others.filter_map(|(id, it, lag)| (lag <= PROMOTE_LAG_MAX).then_some((id, it)));
         let better: Vec<_> = others.filter(|(_, it)| is_better(*it, own)).collect();
-        // Two voters that are equally good must not take turns at being the best.
+        // Keep the tracked voter while it beats the leader, so that two similar voters do not keep
+        // resetting the timer.
         self.0 = self.0.filter(|(id, _)| better.iter().any(|it| it.0 == *id));
         let rank = |(_, it): &(NodeId, Place)| (Reverse(it.priority), it.write_us);
         let (best, _) = better.into_iter().min_by_key(rank)?;

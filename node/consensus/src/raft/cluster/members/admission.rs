@@ -27,13 +27,13 @@ use tokio::sync::Mutex as AsyncMutex;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::admission";
 
-/// Admits new nodes. Works on the leader only.
+/// Admits new nodes. Used only on the leader.
 pub(crate) struct Admission {
     local: Arc<Local>,
     reads: Arc<Reads>,
     writes: Arc<Writes>,
     membership: Arc<Membership>,
-    /// Held while a new node is admitted.
+    /// Serializes admissions so that two nodes cannot get the same ID.
     turn: AsyncMutex<()>,
 }
 
@@ -53,8 +53,8 @@ impl Admission {
         }
     }
 
-    /// Admits one node at a time, so that two nodes cannot get the same id. An admitted node that
-    /// asks again, for example after a crash, keeps its id.
+    /// Adds an invited node as a learner. A node that retries, for example after a crash, keeps its
+    /// ID.
     pub(crate) async fn admit(&self, new: Newcomer) -> Changed {
         check_addresses(&new.peer, &new.api)?;
         let _turn = self.turn.lock().await;
@@ -134,8 +134,8 @@ impl Admission {
         self.note_use(&new, id).await
     }
 
-    /// Records the use of the invitation. If the invitation has closed in the meantime, removes the
-    /// new member again.
+    /// Records the use of the invitation. If it has since expired or been revoked, removes the new
+    /// member.
     async fn note_use(&self, new: &Newcomer, id: NodeId) -> Changed {
         let used = UseInvitation {
             id: new.invitation,
@@ -155,7 +155,8 @@ impl Admission {
         Ok(done.index)
     }
 
-    /// After a recovery, the ids in `cluster.peers` are free again. Each address then gets its own.
+    /// Returns the ID configured for this address in `cluster.peers` if it is free, as it is after
+    /// a recovery. Otherwise, returns the lowest unused ID.
     fn unused_id(&self, address: &str) -> NodeId {
         let state = self.local.view.read();
         let listed = self.local.settings.peers.iter();
@@ -166,18 +167,16 @@ impl Admission {
     }
 }
 
-/// A node that joined by invitation is removed if it replicates nothing for this long,
-/// milliseconds.
+/// An invited learner is removed if its replication makes no progress for this long.
 const NO_PROGRESS_MAX_MS: u64 = 300_000;
 
-/// What this leader knows about the progress of the learners: the last matching index of each, and
-/// since when it has not changed.
+/// Each learner's matched index, and when it last changed.
 #[derive(Default)]
 struct LearnerProgress(BTreeMap<NodeId, (Option<LogIndex>, BootTime)>);
 
 impl LearnerProgress {
-    /// Whether the learner has stayed at the same index for too long. A learner that receives a
-    /// snapshot acknowledges nothing until the end, so it does not count as stuck.
+    /// Returns whether the learner's matched index has not changed for too long. Receiving a
+    /// snapshot counts as progress, because nothing is acknowledged until the transfer completes.
     fn is_stuck(
         &mut self,
         id: NodeId,
@@ -203,9 +202,9 @@ struct Learner {
 #[derive(PartialEq, Eq, Debug)]
 enum AdmissionStep {
     None,
-    /// These learners get their votes.
+    /// Promote these learners to voters.
     Promote(BTreeSet<NodeId>),
-    /// This learner has caught up, and must wait for another learner.
+    /// This learner has caught up, but can only be promoted together with another one.
     Wait(NodeId),
 }
 
@@ -224,7 +223,7 @@ fn next_step(voters: usize, learners: &[Learner]) -> AdmissionStep {
     }
 }
 
-/// The learners that joined by invitation.
+/// Manages the learners that joined by invitation.
 pub(crate) struct InvitedLearners {
     local: Arc<Local>,
     monitor: Arc<MemberMonitor>,
@@ -246,8 +245,7 @@ impl InvitedLearners {
         }
     }
 
-    /// Checks the learners that joined by invitation, and promotes or removes them when that is
-    /// due.
+    /// Promotes the invited learners that have caught up, and removes any that are stuck.
     pub(crate) async fn look_after(&mut self) {
         let Some(membership) = self
             .local
@@ -332,7 +330,7 @@ impl InvitedLearners {
     }
 }
 
-/// Only logs a failure, because the next check tries the change again.
+/// Logs a failed change. The next check retries it.
 fn report(changed: Result<LogIndex, MembershipError>) {
     if let Err(error) = changed {
         tracing::debug!(target: LOG_TARGET, %error, "the membership was not changed");

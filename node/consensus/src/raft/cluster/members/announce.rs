@@ -26,24 +26,22 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::announce";
 
-/// How long after the start the node announces its addresses for the first time.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
-/// The pause between two rounds.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The pause after an address was refused repeatedly.
+/// The interval between rounds once the address has been rejected repeatedly.
 const REFUSED_PAUSE: Duration = Duration::from_secs(5);
-/// How often an address is refused before the node reports the problem. A new DNS record may need a
-/// moment.
+/// The number of rejections before the node reports the problem. This gives a new DNS record time
+/// to propagate.
 const REFUSALS: u32 = 2;
-/// After how many rounds without a leader the node looks for members that have moved.
+/// The number of rounds without a leader before the node searches for members that have moved.
 const LEADERLESS_ROUNDS: u32 = 2;
 /// The number of rounds without any response before the node reports the problem. This allows for
 /// machines that start at different times.
 const SILENT_ROUNDS: u32 = 5;
-/// How long a member may take to check and record the addresses, milliseconds.
+/// How long a member may take to check and record the addresses.
 const ANNOUNCE_TIMEOUT_MS: u64 = 3_000;
 
-/// Announces the addresses of this node, and checks those of other members.
+/// Announces this node's addresses and verifies those announced by other members.
 pub(crate) struct Announcer {
     local: Arc<Local>,
     calls: Arc<Calls>,
@@ -56,17 +54,17 @@ pub(crate) struct Announcer {
 struct AnnounceProgress {
     /// Whether the leader has recorded the addresses since this node started.
     recorded: bool,
-    /// How many rounds in a row the addresses were refused.
+    /// Consecutive rounds in which the addresses were rejected.
     refusals: u32,
-    /// Why the other members cannot reach this node at its address, and what to do.
+    /// Explains why other members cannot reach this node, and how to fix it.
     problem: Option<String>,
-    /// How many rounds in a row this node heard no leader.
+    /// Consecutive rounds without contact with a leader.
     leaderless: u32,
-    /// How many rounds in a row this node heard neither a leader nor any other member.
+    /// Consecutive rounds without contact with any member.
     silent: u32,
 }
 
-/// Announces the addresses until this node stops.
+/// Runs announcement rounds until shutdown.
 pub(crate) async fn run(announcer: Arc<Announcer>) {
     wait::sleep(FIRST_PAUSE).await;
     while !announcer.local.is_draining() {
@@ -96,12 +94,13 @@ impl Announcer {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Why the other members cannot reach this node at its address.
+    /// Describes why other members cannot reach this node, if they can't.
     pub(crate) fn problem(&self) -> Option<String> {
         self.progress().problem.clone()
     }
 
-    /// Says that no other member answers, and names the members; `None` when any of them answers.
+    /// Returns a message listing the other members if none of them has responded for several
+    /// rounds.
     pub(crate) fn silence(&self) -> Option<String> {
         if self.progress().silent < SILENT_ROUNDS {
             return None;
@@ -123,7 +122,6 @@ impl Announcer {
         Addresses { peer, api }
     }
 
-    /// Announces the addresses if that is due.
     async fn announce_if_due(&self) {
         let Some(known) = self.local.member(self.local.node_id()) else {
             return;
@@ -153,11 +151,11 @@ impl Announcer {
         self.note(announced, &own.peer, &known.peer);
     }
 
-    /// Asks all members whether they reach this node. Returns whether the leader has recorded the
-    /// addresses.
+    /// Asks every member to check that it can reach this node. Returns whether the leader recorded
+    /// the addresses.
     ///
     /// # Errors
-    /// Why a member cannot reach this node.
+    /// Fails with an explanation if a member cannot reach this node.
     async fn announce(&self, own: &Addresses) -> Result<bool, String> {
         let others = self.local.newest_addresses();
         let is_older = |id| self.local.known_peers.speaks_less_than(id, ANNOUNCE_SINCE);
@@ -191,7 +189,7 @@ impl Announcer {
                 _ => {}
             }
         }
-        // An earlier release cannot check the address.
+        // Members running an older release cannot check the address.
         let may_record =
             is_reached || refusal.is_none() && others.iter().any(|(id, _)| is_older(*id));
         if is_recorded || self.local.is_leader() && may_record && self.record_own(own.clone()).await
@@ -215,14 +213,15 @@ impl Announcer {
                 "--advertise"
             },
         );
-        // `advice` may look up a host name, which blocks the thread.
+        // Building the advice may require a blocking DNS lookup.
         let advice = machine::spawn_blocking(move || advice(&peer, &member, setting))
             .await
             .unwrap_or_default();
         Err(format!("{why}; {advice}"))
     }
 
-    /// Returns whether this node has been without a leader for longer than an election takes.
+    /// Counts rounds without a leader, and returns whether they have lasted longer than an
+    /// election.
     fn note_leader(&self, is_heard: bool) -> bool {
         let mut progress = self.progress();
         if is_heard {
@@ -248,7 +247,7 @@ impl Announcer {
         }
     }
 
-    /// Records the addresses of this node, if it leads.
+    /// Writes this node's addresses to the membership. Succeeds only on the leader.
     async fn record_own(&self, own: Addresses) -> bool {
         self.membership
             .set_addresses(self.local.node_id(), self.local.tls.key(), own)
@@ -256,7 +255,7 @@ impl Announcer {
             .is_ok()
     }
 
-    /// Updates the progress, and logs each change of it once.
+    /// Records the result of an announcement, logging only when the status changes.
     fn note(&self, announced: Result<bool, String>, own: &str, known: &str) {
         let mut progress = self.progress();
         match announced {
@@ -299,8 +298,8 @@ impl Announcer {
         }
     }
 
-    /// Notes at which addresses another member reaches the members. Ignores an address that the
-    /// membership has already.
+    /// Records the member addresses reported by a peer, if they differ from those in the
+    /// membership.
     fn note_moved(&self, members: Vec<(NodeId, String)>) {
         for (id, address) in members {
             if id != self.local.node_id()
@@ -314,8 +313,8 @@ impl Announcer {
         }
     }
 
-    /// Looks for members at the addresses in the settings. The membership of this node may be out
-    /// of date.
+    /// Probes the configured addresses for members, because this node's membership may be out of
+    /// date.
     async fn find_members(&self) {
         let settings = &self.local.settings;
         let addresses = settings
@@ -333,7 +332,6 @@ impl Announcer {
         join_all(looks).await;
     }
 
-    /// Responds to the announcement of another member.
     pub(crate) async fn respond(&self, from: &Hello, addresses: Addresses) -> Answered {
         if let Err(error) = self.check(from.node_id, from.key, &addresses).await {
             return error.into_answer();
@@ -354,7 +352,8 @@ impl Announcer {
         Answered::Reached(Reached { recorded, members })
     }
 
-    /// Records the addresses of a member that runs an earlier release. Works on the leader only.
+    /// Checks and records the addresses of a member running an older release. Succeeds only on the
+    /// leader.
     pub(crate) async fn record(
         &self,
         id: NodeId,
@@ -366,7 +365,7 @@ impl Announcer {
         self.membership.set_addresses(id, key, addresses).await
     }
 
-    /// Checks that this node reaches a member at its addresses.
+    /// Checks that a member's addresses are valid and that this node can reach it.
     async fn check(
         &self,
         id: NodeId,
@@ -388,7 +387,8 @@ impl Announcer {
     }
 }
 
-/// Why a member cannot have a loopback address: other members are on other machines.
+/// Returns an error message if `address` is a loopback address but another member is on a different
+/// machine.
 fn loopback_refusal(local: &Local, id: NodeId, address: &str) -> Option<String> {
     let stored = local
         .effective_membership()
@@ -408,7 +408,7 @@ mod tests {
     use super::*;
     use crate::raft::testing::{Plan, TestNode, wait_for};
 
-    /// Three nodes. Node 3 has `address` in its own settings.
+    /// Starts three nodes, of which node 3 advertises `address`.
     async fn cluster_with(address: &str) -> Vec<TestNode> {
         TestNode::together(vec![
             Plan::new(1),

@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::changes";
 
-/// Makes changes on the leader.
 pub(crate) struct Changes {
     pub(crate) local: Arc<Local>,
     pub(crate) calls: Arc<Calls>,
@@ -45,7 +44,7 @@ impl Changes {
         }
     }
 
-    /// Makes a change on the leader, for the node `from` with the TLS key `key`.
+    /// Executes a change on the leader. `from` and `key` are the requesting node's ID and TLS key.
     pub(crate) async fn make(&self, call: PeerRequest, from: NodeId, key: NodeKeyHash) -> Answered {
         answer(match call {
             PeerRequest::AddLearner(new) => self.membership.add_learner(new).await,
@@ -64,9 +63,8 @@ impl Changes {
         })
     }
 
-    /// Transfers the leadership if this node leads and a fitter member is reachable. `last` is the
-    /// time of the last transfer. The request is not forwarded: if another node leads by now, it
-    /// keeps the leadership.
+    /// Transfers leadership if this node is the leader and a better candidate is reachable. The
+    /// request is never forwarded, so it cannot depose a newer leader.
     pub(crate) async fn transfer_if_unfit(&self, last: &mut Option<BootTime>) {
         let Some(to) = self.leadership.fitter_leader(last).await else {
             return;

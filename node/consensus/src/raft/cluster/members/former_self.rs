@@ -11,20 +11,20 @@ use curfew_platform::clock::wait::sleep;
 use futures::future::join_all;
 use std::time::Duration;
 
-/// How long to wait until the former node counts as silent, milliseconds. It may have answered
-/// until a moment ago.
+/// How long to wait for the old member to be considered unreachable. It may have stopped only
+/// moments ago.
 const SILENCE_WAIT_MS: u64 = 3 * REACHABLE_MS;
-/// Milliseconds between two checks of the former node.
 const LOOK_INTERVAL_MS: u64 = 100;
 
-/// A new node that has answered at its address with its key.
+/// A joining node whose address and key have been verified.
 pub(crate) struct ArrivingNode<'a> {
     pub(crate) peer: &'a str,
     pub(crate) key: NodeKeyHash,
     pub(crate) store_uuid: StoreUuid,
 }
 
-/// On the leader: the members that do not answer, and whose address now belongs to the new node.
+/// Returns the unreachable members whose address now belongs to the new node. Must be called on the
+/// leader.
 pub(crate) async fn former_selves(
     local: &Local,
     monitor: &MemberMonitor,
@@ -37,7 +37,7 @@ pub(crate) async fn former_selves(
         .nodes()
         .filter(|(id, member)| **id != local.node_id() && member.store_uuid != new.store_uuid);
     let checks = others.map(|(id, member)| async move {
-        // A silent member may have another name for the same address.
+        // An unreachable member may be listed under a different hostname for the same address.
         let is_there = member.peer == new.peer
             || !monitor.answers(*id)
                 && check_address(&local.tls, &member.peer, new.key)
@@ -58,8 +58,8 @@ pub(crate) async fn former_selves(
     Ok(former)
 }
 
-/// Waits until a member has been silent for a second. A new leader has heard no member yet, so one
-/// check is not enough.
+/// Waits until a member has been unreachable for a full second, or returns `false` on timeout. A
+/// single check is not enough, because every member looks unreachable to a new leader.
 async fn falls_silent(monitor: &MemberMonitor, id: NodeId) -> bool {
     let mut silent_ms = 0;
     for _ in 0..SILENCE_WAIT_MS / LOOK_INTERVAL_MS {

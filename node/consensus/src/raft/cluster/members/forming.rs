@@ -29,18 +29,16 @@ use tokio::sync::watch;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::forming";
 
-/// Milliseconds between two attempts.
 const CHECK_INTERVAL_MS: u64 = 250;
-/// Milliseconds between two checks whether a member has connected.
+/// How often to check whether a member of an existing cluster has connected.
 const LOOK_INTERVAL_MS: u64 = 20;
 
-/// Why a call did not form the cluster.
+/// The reason an attempt to form the cluster failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InitError {
-    /// This node already belongs to a cluster.
     #[error("this node is already part of a cluster")]
     AlreadyFormed,
-    /// The conditions are not met yet; the text says which.
+    /// A precondition is not met yet.
     #[error("{0}")]
     NotYet(String),
     /// The disk or openraft failed.
@@ -48,11 +46,11 @@ pub enum InitError {
     Failed(String),
 }
 
-/// Forms the cluster when its conditions are met.
+/// Forms the cluster once all preconditions are met.
 pub(crate) struct Forming {
     local: Arc<Local>,
     waiting_for: Mutex<Option<String>>,
-    /// Set when the cluster has admitted this empty node under a new id.
+    /// Set when the cluster admits this empty node under a new ID.
     admitted: watch::Sender<Option<Admitted>>,
 }
 
@@ -65,7 +63,7 @@ impl Forming {
         }
     }
 
-    /// Why no cluster has formed yet; `None` once there is one.
+    /// Describes what is preventing the cluster from forming, or returns `None` once it has formed.
     pub(crate) fn waiting_for(&self) -> Option<String> {
         self.waiting_for
             .lock()
@@ -80,7 +78,7 @@ impl Forming {
             .unwrap_or_else(PoisonError::into_inner) = why;
     }
 
-    /// Completes when the cluster has admitted this empty node under a new id.
+    /// Waits until the cluster admits this empty node under a new ID.
     pub(crate) async fn admitted(&self) -> Admitted {
         let mut admitted = self.admitted.subscribe();
         let admitted = admitted
@@ -93,7 +91,7 @@ impl Forming {
         }
     }
 
-    /// Makes one attempt. A call of `init` does the same.
+    /// Makes a single attempt to form the cluster.
     pub(crate) async fn try_form(&self) -> Result<(), InitError> {
         try_form(&self.local).await
     }
@@ -126,7 +124,8 @@ pub(crate) async fn form_or_wait(forming: Arc<Forming>) {
     forming.set_waiting_for(None);
 }
 
-/// Gives the members of a cluster time to connect, if this node would form a cluster alone.
+/// Gives the members of an existing cluster time to connect before this node forms a single-node
+/// cluster.
 async fn listen_for_members(local: &Local) {
     let settings = &local.settings;
     if !settings.forms_alone() || !local.is_empty() {
@@ -214,8 +213,8 @@ async fn try_form(local: &Local) -> Result<(), InitError> {
     form(local, members).await
 }
 
-/// What the members of the cluster say about this joining node: that it is admitted, or why it is
-/// refused. `None`: an operator still has to add it.
+/// Asks the members whether this node was admitted or rejected, and returns a status message.
+/// Returns `None` if an operator has yet to add it.
 async fn members_response(local: &Local) -> Option<String> {
     for address in &local.settings.join {
         match dial(local, None, address, ConnectionKind::Calls(())).await {
@@ -241,8 +240,8 @@ async fn members_response(local: &Local) -> Option<String> {
     None
 }
 
-/// Asks every configured peer for its identity. A single peer that is not empty, or has another
-/// list, stops the attempt.
+/// Fetches the identity of every configured peer. Fails if any peer is not empty or has a different
+/// peer list.
 async fn check_peers(local: &Local) -> Result<BTreeMap<NodeId, Hello>, InitError> {
     let mut own: Vec<_> = local
         .settings
@@ -313,7 +312,8 @@ async fn check_peers(local: &Local) -> Result<BTreeMap<NodeId, Hello>, InitError
     Ok(answers)
 }
 
-/// Says what to do about a peer that has a cluster without this node, for example after a restore.
+/// Returns advice for when a peer belongs to a cluster that excludes this node, for example after a
+/// restore.
 fn advice_for_other_cluster(local: &Local, hello: &Hello) -> String {
     match hello.cluster {
         Some(cluster) if !hello.members.is_empty() => {
@@ -322,7 +322,7 @@ fn advice_for_other_cluster(local: &Local, hello: &Hello) -> String {
                 advice(local)
             )
         }
-        // A node that forms the cluster at this moment does not know the members yet.
+        // A peer that is still forming the cluster does not know the members yet.
         _ => String::new(),
     }
 }

@@ -28,34 +28,31 @@ use tokio::task::JoinError;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::membership";
 
-/// How long a membership change may take, milliseconds.
 pub(crate) const CHANGE_TIMEOUT_MS: u64 = 10_000;
-/// How many nodes a cluster may have, voters and learners together. Even with the longest
-/// addresses, such a membership fits into every store.
+/// Maximum number of voters and learners combined. A membership of this size fits in the store even
+/// with the longest addresses.
 pub(crate) const MEMBERS_MAX: usize = 32;
-/// The longest address, bytes.
 const ADDRESS_MAX_BYTES: usize = 262;
-/// How long to wait for a response of a learner before it is promoted, milliseconds. A learner that
-/// was just added has not heard of the leader yet.
+/// How long to wait for a learner to respond before rejecting its promotion. A newly added learner
+/// may not have heard from the leader yet.
 const ANSWER_WAIT_MS: u64 = 2_000;
-/// How often to check whether the learner has responded, milliseconds.
 const ANSWER_CHECK_INTERVAL_MS: u64 = 20;
 
-/// A node to be added.
+/// A node to add to the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewMember {
-    /// Its id, which was never used before.
+    /// Must not have been used before.
     pub node_id: NodeId,
-    /// Address of its peer listener.
+    /// The peer listener's address.
     pub peer: String,
-    /// Address of its API listener.
+    /// The API listener's address.
     pub api: String,
-    /// The store that the node must have; `None` accepts any store.
+    /// If set, the node's store must have this UUID.
     pub store_uuid: Option<StoreUuid>,
 }
 
-/// Checks the addresses of a member. They are limited because a committed membership must fit into
-/// every store. A membership that does not fit would stop all nodes.
+/// Validates a member's addresses. Their length is limited because a committed membership that does
+/// not fit in the store would stop every node.
 pub(crate) fn check_addresses(peer: &str, api: &str) -> Result<(), MembershipError> {
     if peer.len().max(api.len()) > ADDRESS_MAX_BYTES {
         return Err(MembershipError::Refused(format!(
@@ -74,15 +71,15 @@ pub(crate) fn check_addresses(peer: &str, api: &str) -> Result<(), MembershipErr
     }
 }
 
-/// Changes the membership. Works on the leader only.
+/// Executes membership changes on the leader.
 pub(crate) struct Membership {
     local: Arc<Local>,
     writes: Arc<Writes>,
     applied: AppliedIndex,
     monitor: Arc<MemberMonitor>,
-    /// Held while the membership or the format level is written.
+    /// Serializes writes of the membership and the format level.
     turn: Arc<AsyncMutex<()>>,
-    /// Held by a change of the members while it waits for the turn, and while it has it.
+    /// Held for the duration of a membership change, including the wait for `write_lock`.
     changing: Arc<AsyncMutex<()>>,
 }
 
@@ -195,8 +192,8 @@ impl Membership {
             .await
     }
 
-    /// Refuses a learner that cannot vote yet. The log of a learner that has stopped may still be
-    /// close enough, but its vote would be missing.
+    /// Rejects a learner that is lagging or unreachable. A stopped learner may have an up-to-date
+    /// log, but could not vote.
     async fn must_have_caught_up(&self, id: NodeId) -> Result<(), MembershipError> {
         let (raft, _) = leading(&self.local)?;
         let answering = async {
@@ -227,8 +224,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Refuses voters of which no majority responds: after such a change, no write could be
-    /// committed.
+    /// Rejects a voter set without a reachable majority, because it could not commit any writes.
     fn must_keep_a_majority(&self, voters: &BTreeSet<NodeId>) -> Result<(), MembershipError> {
         let facts = self.monitor.member_facts();
         let (there, silent): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|id| {
@@ -268,7 +264,7 @@ impl Membership {
             self.must_keep_a_majority(&voters)?;
         }
         if member.promotion != Promotion::default() {
-            // Otherwise the leader would promote the member, also one that has no vote yet.
+            // Disable automatic promotion, even if the member is still a learner.
             let plain = Member {
                 promotion: Promotion::default(),
                 ..member
@@ -283,8 +279,8 @@ impl Membership {
             .await
     }
 
-    /// Replaces a member in one change of the voters, so that there are never fewer voters than
-    /// before.
+    /// Swaps two members in a single change, so that the number of voters does not temporarily
+    /// drop.
     pub(crate) async fn replace(&self, Replacement { old, new }: Replacement) -> Changed {
         let membership = self.uniform_membership()?;
         let leaving = membership
@@ -324,9 +320,9 @@ impl Membership {
             .await
     }
 
-    /// Retires the id first, so that no other disk is accepted under it, whatever fails afterwards.
-    /// Peers still talk to the node until the membership drops it, so that its vote for its own
-    /// removal counts.
+    /// Removes a member. Its ID is retired first, so that no other store can claim it even if a
+    /// later step fails. Peers keep talking to the node until it leaves the membership, so that it
+    /// can help commit its own removal.
     pub(crate) async fn remove(&self, id: NodeId) -> Changed {
         let membership = self.uniform_membership()?;
         let member = membership
@@ -353,7 +349,7 @@ impl Membership {
         self.write(change, false).await
     }
 
-    /// Removes the former node of a machine on which a new node asks for admission.
+    /// Removes any unreachable member whose address now belongs to the new node.
     pub(crate) async fn remove_former_self(
         &self,
         new: &ArrivingNode<'_>,
@@ -388,9 +384,8 @@ impl Membership {
         }
     }
 
-    /// Finishes a change of the voters that an earlier leader has begun. Between the two steps of
-    /// such a change, the cluster needs a majority of the old voters and a majority of the new
-    /// ones.
+    /// Completes a membership change that a previous leader left in joint consensus. Until then,
+    /// the cluster needs a majority of both the old and the new voters.
     pub(crate) async fn finish_change(&self) {
         let Ok((raft, membership)) = leading(&self.local) else {
             return;
@@ -423,22 +418,24 @@ impl Membership {
         }
     }
 
-    /// The membership of this leader, unless a change is between its two steps. Another change would start
-    /// from the new voters of that one, and could drop the leader itself.
+    /// Returns this leader's membership, or an error during joint consensus. A second change would
+    /// start from the first one's new voters, which might exclude the leader.
     fn uniform_membership(&self) -> Result<Arc<StoredMembershipOf<Engine>>, MembershipError> {
         let (_, membership) = leading(&self.local)?;
         if is_joint(&membership) {
             return Err(MembershipError::UnderWay);
         }
-        // A node can be elected between the two steps of its own removal. It leads for a moment after them.
+        // A node can be elected during the joint phase of its own removal, and briefly remains the
+        // leader afterward.
         match membership.get_node(&self.local.node_id()) {
             Some(_) => Ok(membership),
             None => Err(MembershipError::NoLeader),
         }
     }
 
-    /// Begins a change, and waits a limited time for the result. It is refused during another change,
-    /// which may outdate its checks. It waits for a write of addresses or of the format level.
+    /// Proposes a change and waits for the result, with a timeout. Fails if another change is in
+    /// progress, because that could invalidate the caller's checks. Waits for any address or format
+    /// level update to finish.
     pub(crate) async fn write(
         &self,
         change: ChangeMembers<NodeId, Member>,
@@ -452,9 +449,8 @@ impl Membership {
         self.write_step(change, retain, [changing, turn]).await
     }
 
-    /// Writes a membership, and waits a limited time for the result. The write runs in its own
-    /// task: a change of the voters has two steps, and a caller that stops waiting must not end the
-    /// change between them.
+    /// Submits a change to openraft and waits for the result, with a timeout. The change runs in
+    /// its own task so that a canceled caller cannot leave the cluster in joint consensus.
     async fn write_step<const N: usize>(
         &self,
         change: ChangeMembers<NodeId, Member>,
@@ -474,8 +470,8 @@ impl Membership {
         result_of_change(timeout(CHANGE, writing).await)
     }
 
-    /// Raises the format level of the cluster to the newest one that all members know, if this node
-    /// leads. No member joins meanwhile, so none can be older than the level.
+    /// On the leader, raises the cluster's format level to the highest one that all members
+    /// support. Holding the lock prevents an older node from joining in the meantime.
     pub(crate) async fn raise_level(&self) {
         let Ok(_turn) = self.turn.try_lock() else {
             return;
@@ -501,8 +497,8 @@ impl Membership {
         }
     }
 
-    /// `key` is the key that the member uses for TLS. It is recorded if the membership has none.
-    /// The handshake has already refused a member whose key differs from the recorded one.
+    /// Updates a member's addresses, and records its TLS key if the membership has none. The
+    /// handshake has already rejected any key that differs from the recorded one.
     pub(crate) async fn set_addresses(
         &self,
         id: NodeId,
@@ -524,7 +520,8 @@ impl Membership {
         if member == known {
             return Ok(self.applied.get());
         }
-        // The node asks again. After a wait, this could bring back a member that was removed.
+        // Don't wait for the lock, because the member could be removed in the meantime and this
+        // write would restore it. The node will retry.
         let turn = try_to_hold(&self.turn)?;
         self.uniform_membership()?;
         let change = ChangeMembers::SetNodes([(id, member)].into());
@@ -539,7 +536,7 @@ fn try_to_hold(lock: &Arc<AsyncMutex<()>>) -> Result<OwnedMutexGuard<()>, Member
 
 const CHANGE: Duration = Duration::from_millis(CHANGE_TIMEOUT_MS);
 
-/// Whether a change of the voters is between its two steps (joint consensus).
+/// Returns whether the membership is in joint consensus.
 fn is_joint(membership: &StoredMembershipOf<Engine>) -> bool {
     membership.membership().get_joint_config().len() > 1
 }
@@ -723,7 +720,7 @@ mod tests {
         let nodes = cluster_of(1..=3).await;
         let (cluster, changes) = (&nodes[0].cluster, &nodes[0].cluster.0.changes.membership);
         nodes[0].start_session().await.expect("the leader writes");
-        // While the test has the turn, the leader cannot finish the change.
+        // Holding the lock prevents the leader from finishing the change.
         let turn = changes.turn.lock().await;
         let (raft, present) = leading(&changes.local).expect("it leads");
         let members = present.nodes().map(|(id, member)| (*id, member.clone()));
@@ -821,7 +818,7 @@ mod tests {
         );
     }
 
-    /// The state that an earlier leader leaves when it fails between the two steps.
+    /// Simulates a previous leader that failed during joint consensus.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn leader_finishes_a_joint_membership() {
         let leader = TestNode::alone(Plan::new(1)).await;

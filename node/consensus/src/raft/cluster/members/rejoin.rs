@@ -18,11 +18,10 @@ use curfew_platform::clock::wait::{Deadline, sleep};
 use curfew_platform::random;
 use std::time::Duration;
 
-/// How long a member waits for the empty node, milliseconds.
+/// How long to wait for the empty node to join.
 const ARRIVAL_MAX_MS: u64 = 10_000;
-/// How long the invitation is valid, milliseconds. The command revokes it earlier.
+/// The invitation is normally revoked before this TTL expires.
 const INVITATION_LIFE_MS: u64 = 60_000;
-/// Milliseconds between two checks of the invitation.
 const LOOK_INTERVAL_MS: u64 = 50;
 
 fn code(
@@ -38,7 +37,7 @@ fn code(
     }
 }
 
-/// Admits the empty node that has this id in its settings. Also returns its new id.
+/// Admits the empty node that is configured with `id`. Returns the log index and the node's new ID.
 pub(crate) async fn admit(
     local: &Local,
     writes: &Writes,
@@ -53,7 +52,7 @@ pub(crate) async fn admit(
         .next()
         .ok_or(MembershipError::NoLeader)?;
     let invitation = code(secret, cluster, Vec::new());
-    // An earlier command may have been interrupted.
+    // An interrupted attempt may have left the invitation behind.
     close(writes, invitation.id).await?;
     let create = CreateInvitation {
         id: invitation.id,
@@ -81,7 +80,7 @@ pub(crate) async fn admit(
     })
 }
 
-/// Waits until a node has used the invitation. Returns its id.
+/// Waits until a node has used the invitation, and returns that node's ID.
 async fn arrival(local: &Local, id: InvitationId) -> Option<NodeId> {
     let deadline = Deadline::after(Duration::from_millis(ARRIVAL_MAX_MS));
     while !deadline.has_passed() {
@@ -104,7 +103,6 @@ async fn arrival(local: &Local, id: InvitationId) -> Option<NodeId> {
     None
 }
 
-/// Revokes the invitation, so that only one node can use it, and only now.
 async fn close(writes: &Writes, id: InvitationId) -> Changed {
     Ok(writes
         .propose(random::command_id(), Command::RevokeInvitation(id))
@@ -112,7 +110,8 @@ async fn close(writes: &Writes, id: InvitationId) -> Changed {
         .index)
 }
 
-/// On the empty node: asks the members once. `None` if no operator has admitted it yet.
+/// Makes one attempt to get this empty node admitted. Returns `None` if no operator has admitted it
+/// yet.
 pub(crate) async fn ask_to_join(local: &Local) -> Result<Option<Admitted>, JoinError> {
     let Some(cluster) = local.former_cluster.answered() else {
         return Ok(None);
@@ -151,7 +150,7 @@ pub(crate) async fn ask_to_join(local: &Local) -> Result<Option<Admitted>, JoinE
     Ok(None)
 }
 
-/// What an operator does to let this empty node join.
+/// Returns instructions for an operator to admit this empty node.
 pub(crate) fn advice(local: &Local) -> String {
     format!(
         "to let this empty node join, run `curfew cluster admit {}` on a member",

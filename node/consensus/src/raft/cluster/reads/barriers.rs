@@ -6,19 +6,19 @@ use curfew_model::domain::LogIndex;
 use std::collections::VecDeque;
 use tokio::sync::oneshot;
 
-/// How many reads may wait here. As many again may wait in the channel before it.
+/// The maximum number of queued reads. The channel that feeds the queue has the same capacity.
 pub(crate) const WAITERS_MAX: usize = 16_384;
 
-/// Gets the read index that this node has applied.
+/// Delivers the read index once this node has applied it.
 pub(crate) type Waiter = oneshot::Sender<(LogIndex, Pickup)>;
 
 /// The waiting reads, oldest first.
 #[derive(Default)]
 pub(crate) struct Barriers {
-    /// Each with the number of the first round that begins after it.
+    /// Each read is paired with the first round that starts after its arrival.
     waiting: VecDeque<(u64, Waiter)>,
     next_round: u64,
-    /// Whether a read may have no running round that began after it.
+    /// Whether some waiting read may not be covered by a running round.
     needs_round: bool,
 }
 
@@ -36,14 +36,14 @@ impl Barriers {
         self.needs_round = true;
     }
 
-    /// Returns the number of a round that begins now.
+    /// Starts a round and returns its number.
     pub(crate) fn begin_round(&mut self) -> u64 {
         self.needs_round = false;
         self.next_round += 1;
         self.next_round - 1
     }
 
-    /// Releases the reads that came before the round began, and no others (G2).
+    /// Releases only the reads that arrived before the round started (G2).
     pub(crate) fn round_succeeded(&mut self, round: u64, index: LogIndex) -> Pickups {
         assert!(round < self.next_round, "a round ends before it begins");
         let (pickups, pickup) = Pickups::new();
@@ -54,7 +54,7 @@ impl Barriers {
         pickups
     }
 
-    /// Forgets the reads that have given up. The others need another round.
+    /// Removes canceled reads and requests another round for the rest.
     pub(crate) fn round_failed(&mut self) {
         self.waiting.retain(|(_, waiter)| !waiter.is_closed());
         self.needs_round = !self.waiting.is_empty();

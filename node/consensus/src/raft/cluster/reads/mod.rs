@@ -1,4 +1,4 @@
-//! Read barriers and freshness. One loop of read-index rounds serves both; the rounds may overlap.
+//! Read barriers and freshness, both driven by a single loop of overlapping read-index rounds.
 //!
 //! In each round, this node asks the leader for its read index at time `t0` on its own clock. Once
 //! this node has applied that index, every strict read that arrived before `t0` can proceed, and
@@ -25,47 +25,44 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// How long a strict read may wait for its barrier, milliseconds.
 const BARRIER_WAIT_MS: u64 = 2_000;
-/// How many rounds may run at the same time.
+/// The maximum number of concurrent rounds.
 const ROUNDS_MAX: usize = 64;
-/// How many rounds reads may begin within one round trip. A read waits for that share of it longer.
+/// Reads start at most this many rounds per RTT, so a read waits up to that fraction of an RTT for
+/// its round to start.
 const ROUNDS_PER_TRIP: u64 = 16;
-/// The least time between two rounds that overlap, milliseconds. Within one LAN a round ends sooner, and
-/// the reads that came meanwhile share the next one.
+/// The minimum interval between overlapping rounds. On a LAN, a round finishes sooner than this,
+/// and the reads that arrived during it share the next round.
 const OVERLAP_MIN_MS: u64 = 2;
-/// How long to wait after a failed round while reads are waiting, milliseconds.
+/// The delay before retrying a failed round while reads are waiting.
 const ROUND_RETRY_MS: u64 = 20;
 
-/// Why a barrier failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BarrierError {
-    /// No leader or no majority responded in time.
+    /// There is no leader, or a quorum did not respond in time.
     #[error("no majority responded in time")]
     Stale,
-    /// Too many reads wait.
     #[error("too many reads wait for a barrier")]
     Overloaded,
-    /// The cluster was off, and does not know the time yet.
+    /// Cluster time has not been confirmed since an outage.
     #[error("the clocks are not confirmed after an outage")]
     ClockUnconfirmed,
-    /// The data of this node does not fit the cluster.
+    /// This node's data is inconsistent with the cluster.
     #[error("this node has stopped serving")]
     Stopped,
 }
 
-/// Why this node did not reach an index.
+/// An error while waiting for this node to apply a log index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CatchUpError {
-    /// The leader has not committed that index.
+    /// The leader has not committed the index.
     #[error("the position is beyond the end of the log")]
     Ahead,
-    /// This node did not reach the index in time.
     #[error("this node did not reach the position in time")]
     TimedOut,
 }
 
-/// Reads of the replicated state.
+/// Coordinates reads of the replicated state.
 pub(crate) struct Reads {
     local: Arc<Local>,
     applied: AppliedIndex,
@@ -75,7 +72,7 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    /// Also starts the task that runs the rounds.
+    /// Creates the read path and spawns the task that runs the rounds.
     pub(crate) fn start(rounds: ReadIndexRounds) -> Arc<Self> {
         let (waiters, waiting) = mpsc::channel(WAITERS_MAX);
         let (local, applied) = (rounds.local.clone(), rounds.applied.clone());
@@ -87,28 +84,27 @@ impl Reads {
             waiters,
         });
         tokio::spawn(refresh(reads.clone(), waiting));
-        // Failed rounds are retried sooner while a read is waiting, so this one lets a starting
-        // node become ready as soon as there is a leader.
+        // Failed rounds are retried sooner while a read is waiting, so this barrier lets the node
+        // become ready as soon as there is a leader.
         let starting = reads.clone();
         tokio::spawn(async move { starting.barrier().await });
         reads
     }
 
-    /// The last log index that this node has applied.
+    /// Returns the last applied log index.
     pub(crate) fn applied(&self) -> LogIndex {
         self.applied.get()
     }
 
-    /// How fresh this node is. The caller must take the reading before it reads the state, never
-    /// after.
+    /// Returns this node's freshness. The caller must read the clock before reading the state.
     pub(crate) fn freshness_at(&self, reading: ClockReading) -> Freshness {
         let lease = self.lease.load();
         let lease = lease.as_deref().filter(|_| !self.local.is_data_suspect());
         Lease::evaluate(lease, reading, self.max_staleness_ms())
     }
 
-    /// The leader, if this node is fresh. With pre-vote, openraft still names a leader that has
-    /// died without a successor. Only freshness shows that the leader is alive.
+    /// Returns the leader if this node is fresh. With pre-vote, openraft keeps reporting a dead
+    /// leader until a new one is elected, so only freshness proves that the leader is alive.
     pub(crate) fn leader_heard(&self) -> Option<NodeId> {
         let fresh = self.freshness_at(self.local.clock.reading()).fresh;
         self.local.leader().filter(|_| fresh)
@@ -139,7 +135,7 @@ impl Reads {
         }
     }
 
-    /// Whether this node leads and the cluster has no other node. Then each write is applied here
+    /// Whether this node leads a single-node cluster, in which every write is applied locally
     /// before it is acknowledged.
     fn is_alone(&self) -> bool {
         let membership = self.local.effective_membership();
@@ -147,8 +143,7 @@ impl Reads {
             && self.local.is_leader()
     }
 
-    /// Waits until this node has applied `index`. If it has not yet, a barrier first finds out
-    /// whether the leader has that index at all.
+    /// Waits until this node has applied `index`. Fails early if the leader has not committed it.
     pub(crate) async fn caught_up(
         &self,
         index: LogIndex,
@@ -158,8 +153,8 @@ impl Reads {
             return Ok(());
         }
         let reach = async {
-            // A barrier that ends below the index proves that the index was not committed when we
-            // asked.
+            // If the barrier completes below the index, the index was not committed when this call
+            // began.
             match self.barrier().await {
                 Ok(_) if self.applied.get() >= index => Ok(()),
                 Ok(_) => Err(CatchUpError::Ahead),
@@ -175,14 +170,14 @@ impl Reads {
     }
 }
 
-/// Runs rounds without end: one per refresh interval, and more while reads are waiting.
+/// Runs one round per refresh interval, and additional rounds while reads are waiting.
 async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
     let after_ms = |ms| Deadline::after(Duration::from_millis(ms));
     let mut tick = ticks(Duration::from_millis(
         reads.local.settings.refresh_interval_ms,
     ));
     let (mut barriers, mut rounds) = (Barriers::default(), FuturesUnordered::new());
-    // When reads may begin the next round, and the round that gave the lease.
+    // The earliest start of the next round, and the round that granted the current lease.
     let (mut next_due, mut leased) = (after_ms(0), None);
     // The readers of the last round, if no other round is running. The next round can begin as soon
     // as they have all resumed.
@@ -205,12 +200,12 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
                     }
                     readers = Some(barriers.round_succeeded(round, index)).filter(|_| rounds.is_empty());
                 } else if leased < Some(round) {
-                    // No later round has released its reads.
+                    // No later round has succeeded, so this round's reads are still waiting.
                     barriers.round_failed();
                     next_due = after_ms(ROUND_RETRY_MS);
                 }
             }
-            // While a round is needed anyway, further reads need not wake this task.
+            // If a round is already needed, additional reads don't have to wake this task.
             waiter = waiters.recv(), if !barriers.needs_round() && barriers.has_room() => match waiter {
                 Some(waiter) => barriers.add(waiter),
                 None => return,
@@ -238,19 +233,19 @@ async fn refresh(reads: Arc<Reads>, mut waiters: mpsc::Receiver<Waiter>) {
 // perform no I/O and take clock readings as arguments.
 //
 // A lease starts when the node sends its read-index request, not when the response arrives. The
-// types enforce this: a [`Lease`] can only be created from a [`Question`] made at that time, and
-// only after the node has applied the index in the response. The `cluster-tests/lease` simulation
-// runs the same code in its own loop.
+// types enforce this: a [`Lease`] can only be created from a [`LeaseRequest`] made at that time,
+// and only after the node has applied the index in the response. The `cluster-tests/lease`
+// simulation runs the same code in its own loop.
 
-/// How old the knowledge of this node is, and whether it is fresh enough for a `local` read.
+/// How up to date this node's state is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Freshness {
-    /// Whether this node may answer a `local` read.
+    /// Whether this node may serve `local` reads.
     pub fresh: bool,
-    /// Milliseconds since the last moment at which this node provably knew every acknowledged
-    /// write; `u64::MAX` before the first one.
+    /// The time since this node was last proven to have every acknowledged write, or `u64::MAX` if
+    /// it never was.
     pub staleness_ms: u64,
-    /// The `max_staleness` in force, milliseconds.
+    /// The effective `max_staleness`.
     pub max_staleness_ms: u64,
 }
 
@@ -262,8 +257,8 @@ pub struct Question {
 }
 
 impl Question {
-    /// Takes the clock reading and the bound from before the request is sent. So a lease never
-    /// relies on a later time or a later bound.
+    /// Both arguments must be read before the request is sent, so that the lease never relies on a
+    /// later time or staleness bound.
     #[must_use]
     pub fn new(asked: ClockReading, max_staleness_ms: u64) -> Self {
         Self {
@@ -272,8 +267,8 @@ impl Question {
         }
     }
 
-    /// The lease that a response with `read_index` gives. `applied` is the last index that is
-    /// visible here and published to the feed. `None` while it is below `read_index`.
+    /// Returns the lease granted by a response, or `None` if `applied` is still below `read_index`.
+    /// `applied` is the last index that is visible locally and published to the feed.
     #[must_use]
     pub fn answered(self, read_index: LogIndex, applied: LogIndex) -> Option<Lease> {
         let Self {
@@ -288,7 +283,7 @@ impl Question {
     }
 }
 
-/// A proof of freshness: the moment from which it counts, and the bound that was in force then.
+/// Proof that this node was up to date at a given time, with the staleness bound in effect then.
 #[derive(Clone, Copy, Debug)]
 pub struct Lease {
     as_of: BootTime,
@@ -297,9 +292,8 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// How fresh a node with this lease, or without one, is at the reading `now`.
-    /// `max_staleness_ms` is the bound that the node knows now. The caller must read the state
-    /// after it took the reading, never before.
+    /// Computes a node's freshness from its lease and the current staleness bound. The caller must
+    /// read the clock before reading the state.
     #[must_use]
     pub fn evaluate(lease: Option<&Self>, now: ClockReading, max_staleness_ms: u64) -> Freshness {
         let Some(lease) = lease else {
@@ -311,7 +305,7 @@ impl Lease {
         };
         let bound = lease.max_staleness_ms.min(max_staleness_ms);
         let age_us = now.boot.us_since(lease.as_of);
-        // The clock of this node may run slower than another one, by up to twice the drift bound.
+        // This node's clock may run slower than another node's by up to twice the drift bound.
         let age_us = age_us.saturating_add(age_us / (1_000_000 / (2 * DRIFT_PPM)));
         let fresh = lease.jumps == now.jumps && age_us < bound.saturating_mul(1000);
         Freshness {

@@ -1,4 +1,4 @@
-//! A read index without a round of heartbeats (G2, G3).
+//! Establishes a read index without a round of heartbeats (G2, G3).
 //!
 //! With three voters, a follower and the leader form a majority. If neither has seen a later vote
 //! since the read began, no later leader can have acknowledged a write before the read. The
@@ -9,35 +9,32 @@
 use curfew_model::domain::{LogIndex, NodeId};
 use std::collections::BTreeSet;
 
-/// A node's whole vote.
+/// A node's Raft vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PairVote {
-    /// The term.
     pub term: u64,
-    /// The node that the vote is for.
+    /// The candidate voted for.
     pub node: NodeId,
-    /// Whether a majority has elected that node.
+    /// Whether a majority has elected the candidate.
     pub is_committed: bool,
 }
 
-/// The state of the node that a follower takes for the leader. All of it must be from one moment.
+/// The state of the presumed leader. All fields must be read atomically.
 #[derive(Clone, Copy, Debug)]
 pub struct PairLeader<'a> {
-    /// The vote under which it leads; `None` if it does not lead.
+    /// The vote that elected this node, or `None` if it is not the leader.
     pub leads_under: Option<PairVote>,
-    /// The term of its last committed entry.
     pub committed_term: u64,
-    /// The index of that entry.
     pub committed_index: LogIndex,
-    /// Whether the last membership in its log is committed.
+    /// Whether the latest membership in the log is committed.
     pub is_membership_committed: bool,
-    /// The voters of that membership: two sets if it is joint.
+    /// The voters of the latest membership. A joint configuration has two sets.
     pub voters: &'a [BTreeSet<NodeId>],
 }
 
 impl PairLeader<'_> {
-    /// The read index for a follower that had `vote` after its read began. `None` if the two do not
-    /// prove one; then a majority must confirm the leader.
+    /// Returns the read index for a follower that held `vote` after its read began, or `None` if
+    /// the leader must fall back to a round of heartbeats.
     #[must_use]
     pub fn read_index(&self, follower: NodeId, vote: PairVote) -> Option<LogIndex> {
         let [voters] = self.voters else {

@@ -33,19 +33,18 @@ use crate::raft::peers::local::Local;
 use curfew_model::domain::NodeId;
 use curfew_store::Vote;
 
-/// How long one round may take within one LAN, milliseconds.
+/// The timeout for one round on a LAN.
 const ROUND_MS: u64 = 700;
-/// How long the leader may take to respond in a round, milliseconds. This is shorter than the
-/// round: a silent connection is given up only when the request on it times out, so that must
-/// happen before the round ends.
+/// This must be shorter than the round timeout, because a dead connection is dropped only when a
+/// request on it times out.
 const ASK_MS: u64 = 600;
-/// How often a node compares its state with the leader's, milliseconds.
+/// How often a node compares its state with the leader's.
 const COMPARE_INTERVAL_MS: u64 = 1_000;
-/// The maximum age of the clock offsets that the leader forwards, milliseconds. They are still
-/// younger than a second when they arrive.
+/// The maximum age of the clock offsets that the leader forwards, chosen so that they are less than
+/// a second old on arrival.
 const PASSED_ON_AGE_MAX_MS: u64 = OFFSET_AGE_MAX_MS - ASK_MS;
 
-/// Gets read indexes, and gives them to other members.
+/// Sends and serves read-index requests.
 pub(crate) struct ReadIndexRounds {
     pub(crate) local: Arc<Local>,
     pub(crate) calls: Arc<Calls>,
@@ -54,11 +53,11 @@ pub(crate) struct ReadIndexRounds {
     pub(crate) followers: Arc<FollowerCounts>,
     pub(crate) writes: Arc<Writes>,
     pub(crate) compared: Mutex<Option<Compared>>,
-    /// The round that compares the states holds it.
+    /// Held by the round that is comparing this node's state with the leader's.
     pub(crate) comparing: tokio::sync::Mutex<()>,
 }
 
-/// The last comparison of this node's state with that of a leader.
+/// A successful comparison of this node's state with the leader's.
 #[derive(Clone, Copy)]
 pub(crate) struct Compared {
     leader: NodeId,
@@ -67,7 +66,7 @@ pub(crate) struct Compared {
 }
 
 impl ReadIndexRounds {
-    /// Responds to the read-index request of a member.
+    /// Handles a member's read-index request.
     pub(crate) async fn respond(
         &self,
         hello: &Hello,
@@ -123,16 +122,17 @@ impl ReadIndexRounds {
         })
     }
 
-    /// The read index, if this leader and the follower with this vote prove it alone.
+    /// Returns the read index if this leader and the follower form a quorum.
     async fn proven_by_pair(&self, follower: NodeId, vote: Option<Vote>) -> Option<LogIndex> {
-        // A disk that went back may have forgotten a later vote.
+        // A rolled-back disk may have lost a later vote.
         let vote = vote.filter(|_| !self.local.disks.went_back())?;
         let asked = move |state: &RaftState<Engine>| pair_index(state, follower, vote);
         self.local.read_raft_state(asked).await?
     }
 
-    /// The same for a read of this leader. openraft sends a voter one heartbeat at a time, so at a
-    /// distance a read would first wait for the last one.
+    /// Gets a read index for the leader itself by pinging the nearest voter. openraft sends one
+    /// heartbeat at a time, so on a slow link a read would otherwise wait for the previous
+    /// heartbeat.
     async fn proven_with_nearest(&self) -> Option<LogIndex> {
         let others = Some(self.local.other_voters()).filter(|others| others.len() <= 2)?;
         let trip = |id| Some((self.local.round_trips.ms_to(id)?, id));
@@ -144,7 +144,7 @@ impl ReadIndexRounds {
         }
     }
 
-    /// The read index, if a majority confirms that this node leads.
+    /// Returns the read index once a quorum confirms this node's leadership.
     async fn own(&self) -> Option<LogIndex> {
         let raft = self.local.running_raft()?;
         let time_limit = Duration::from_millis(ROUND_MS + self.local.slack_ms());
@@ -166,10 +166,10 @@ impl ReadIndexRounds {
                 index = self.own() => index?,
                 Some(index) = self.proven_with_nearest() => index,
             };
-            // A leader that has removed itself leads for a moment longer. No confirmation waits for
-            // it (G4).
+            // A leader that has removed itself briefly remains leader. It must not get a lease,
+            // because revocation confirmations no longer wait for it (G4).
             self.local.member(leader)?;
-            // A committed entry may carry a later time than the entries that are applied here.
+            // A committed entry may have a later timestamp than any entry applied so far.
             self.applied.at_least(index).await;
             // Winning an election doesn't prove that the state this node loaded is right.
             if !self.local.dispute.was_confirmed() {
@@ -179,7 +179,7 @@ impl ReadIndexRounds {
                 return None;
             }
             self.note_served().await;
-            // A majority has just confirmed that this node leads, so it may decide on cluster time.
+            // A quorum has just confirmed this node's leadership, so it may set cluster time.
             match self.compare_clocks() {
                 LeaderTime::Ahead => self.writes.carry_time().await.ok()?,
                 LeaderTime::Unconfirmed => confirm_time(&self.local, &self.calls).await,
@@ -206,8 +206,8 @@ impl ReadIndexRounds {
             index
         };
         self.applied.at_least(index).await;
-        // Until the node has checked its wall clock after the start, it judges expiry by the time
-        // of the last entry, which may be old.
+        // Until a restarted node has checked its wall clock, it evaluates expiry against the last
+        // entry's timestamp, which may be old.
         (self.local.time.is_settled() && !self.local.is_data_suspect()).then_some(index)
     }
 
@@ -229,8 +229,8 @@ impl ReadIndexRounds {
         )
     }
 
-    /// Asks the leader for its read index. Both sides also exchange their clocks and the numbers of
-    /// their verifiers.
+    /// Requests the leader's read index. The nodes also exchange clock readings and verifier
+    /// counts.
     async fn ask(&self, leader: NodeId) -> Option<LogIndex> {
         let before = self.local.clock.reading();
         let asked = AskReadIndex {
@@ -242,7 +242,7 @@ impl ReadIndexRounds {
             Some(vote) => PeerRequest::PairRead((asked, vote)),
             None => PeerRequest::ReadIndex(asked),
         };
-        // The leader may have to ask the farthest voter.
+        // The leader may have to contact the farthest voter.
         let ask_ms = ASK_MS + self.local.slack_ms();
         let answered = self.calls.ask(leader, request, ask_ms).await.ok()?;
         let Answered::ReadIndex(read) = answered else {
@@ -254,8 +254,7 @@ impl ReadIndexRounds {
                 .last_counts()
                 .note(*id, *followers, after.boot)
         });
-        // The offset of the leader's wall clock to ours, taken half way between request and
-        // response.
+        // Assume that the leader read its clock halfway between the request and the response.
         let half_way_ms = after.boot.ms_since(before.boot) / 2;
         self.monitor
             .note_wall(leader, read.wall_ms, before.boot.plus_ms(half_way_ms));
@@ -273,8 +272,7 @@ impl ReadIndexRounds {
     }
 
     /// Records on disk that this node is up to date, before it serves anything. If disks are later
-    /// restored from copies, this record tells the members whether a cluster has used such a disk
-    /// since.
+    /// restored from copies, this record shows whether a cluster has used the disk since.
     async fn note_served(&self) {
         if !self.local.disks.has_served() {
             let local = self.local.clone();
@@ -282,7 +280,7 @@ impl ReadIndexRounds {
         }
     }
 
-    /// Responds to the request of a member that compares its state with that of this leader.
+    /// Returns the leader's state digest and disk information for a member to compare with its own.
     pub(crate) fn respond_state(&self) -> Answered {
         let Some(raft) = self.local.raft() else {
             return Answered::Refused(not_leading());
@@ -329,7 +327,7 @@ impl ReadIndexRounds {
         if trusted.is_some_and(|last| now.ms_since(last.at) < COMPARE_INTERVAL_MS) {
             return true;
         }
-        // Rounds overlap, and only one of them is to wait for the repeated comparison.
+        // Rounds overlap, and only one of them should wait for the periodic comparison.
         let comparing = self.comparing.try_lock();
         if trusted.is_some() && comparing.is_err() {
             return true;
@@ -371,7 +369,7 @@ fn pair_index(state: &RaftState<Engine>, follower: NodeId, vote: Vote) -> Option
         is_committed: vote.committed,
     };
     let (committed, memberships) = (pos(state.local_committed()?), &state.membership_state);
-    // A member that was just removed must get no lease (G4).
+    // A member that was just removed must not get a lease (G4).
     memberships.effective().get_node(&follower)?;
     let leader = PairLeader {
         leads_under: (state.server_state == ServerState::Leader)

@@ -1,4 +1,4 @@
-//! The status of a node and of its cluster.
+//! Node and cluster status reporting.
 
 pub(crate) mod tolerance;
 
@@ -26,119 +26,95 @@ use openraft::type_config::alias::LogIdOf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tolerance::failure_tolerance;
 
-/// The role of a node in Raft.
+/// A node's Raft role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
-    /// It leads.
     Leader,
-    /// It follows.
     Follower,
-    /// It campaigns to become the leader.
     Candidate,
-    /// It receives the log and has no vote.
+    /// Replicates the log but does not vote.
     Learner,
-    /// It has stopped.
     Shutdown,
 }
 
-/// A member as one node sees it.
+/// A member's status as seen by the reporting node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberStatus {
-    /// Its id.
     pub node_id: NodeId,
-    /// Leader, follower or learner, as far as this node knows.
+    /// Always `Leader`, `Follower`, or `Learner`.
     pub role: Role,
-    /// Whether it votes.
     pub voter: bool,
-    /// Address of its peer listener.
+    /// The peer listener's address.
     pub peer: String,
-    /// Address of its API listener.
+    /// The API listener's address.
     pub api: String,
-    /// The id of its store.
     pub store_uuid: StoreUuid,
-    /// Whether it has acknowledged the leader within the last second, or a little earlier at a
-    /// distance. If the leader could not be asked: whether it answers this node.
+    /// Whether the member responded to the leader within the last second (slightly longer on slow
+    /// links). If the leader is unavailable, this is whether it responds to this node.
     pub reachable: Option<bool>,
-    /// When it was last heard, by cluster time; `None` while it answers, or if that is not known.
+    /// The cluster time of the last contact, or `None` if the member is reachable or the time is
+    /// unknown.
     pub unreachable_since: Option<Timestamp>,
-    /// The last index at which its log is known to match the leader's.
+    /// The last index at which the member's log is known to match the leader's.
     pub matched_index: Option<LogIndex>,
-    /// Milliseconds since it last acknowledged the leader.
+    /// The time since the member last responded to the leader.
     pub lag_ms: Option<u64>,
-    /// How far its wall clock is ahead of the leader's, milliseconds.
+    /// How far the member's wall clock is ahead of the leader's.
     pub clock_offset_ms: Option<i64>,
-    /// The round trip to it from the node that reports this, microseconds.
+    /// The round-trip time from the reporting node.
     pub round_trip_us: Option<u64>,
-    /// Its release.
     pub version: Option<String>,
-    /// The ids of the cluster secrets that it last announced. The first one wraps keys.
+    /// The IDs of the cluster secrets that the member last announced. The first secret wraps keys.
     pub secret_ids: Option<Vec<[u8; 8]>>,
-    /// Whether it is fresh. `fresh`, `staleness_ms` and `backups` are `None` when the member did
-    /// not answer.
+    /// This and the following fields are `None` if the member did not respond.
     pub fresh: Option<bool>,
-    /// The maximum age of its state, milliseconds.
+    /// An upper bound on the age of the member's state.
     pub staleness_ms: Option<u64>,
-    /// Its backups.
     pub backups: Option<BackupStatus>,
-    /// Its readiness and its certificates. `None` also if it has an earlier release.
+    /// `None` if the member did not respond or runs an older release.
     pub health: Option<MemberHealth>,
 }
 
-/// The status of one node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeStatus {
-    /// Its role in Raft.
     pub role: Role,
-    /// The last index of its log.
     pub last_log_index: Option<LogIndex>,
-    /// The last index that it knows to be committed.
     pub committed_index: Option<LogIndex>,
-    /// The last index that it has applied.
     pub applied_index: Option<LogIndex>,
-    /// The last index of its newest snapshot.
+    /// The last index included in the newest snapshot.
     pub snapshot_index: Option<LogIndex>,
-    /// The last index that was purged from its log.
     pub purged_index: Option<LogIndex>,
-    /// How fresh it is.
     pub freshness: Freshness,
-    /// The last applied index of the state that the digest covers.
+    /// The applied index at which `digest` was computed.
     pub digest_index: LogIndex,
-    /// The digest of its state.
+    /// The state digest.
     pub digest: [u8; 32],
-    /// The algorithm of that digest.
     pub digest_algorithm: DigestAlgorithm,
-    /// Its release.
     pub version: &'static str,
-    /// Seconds since it started.
     pub uptime_seconds: u64,
 }
 
-/// The cluster as one node sees it.
+/// The cluster's status as seen by the reporting node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterStatus {
-    /// The id of the cluster, once it has formed.
+    /// `None` until the cluster has formed.
     pub cluster_id: Option<ClusterId>,
-    /// The node that reports this.
+    /// The reporting node.
     pub node_id: NodeId,
-    /// The leader, if the node knows one.
     pub leader: Option<NodeId>,
-    /// The current term.
     pub term: u64,
-    /// The leaders that this node has seen since it started, the newest first.
+    /// The leaders that this node has seen since it started, newest first.
     pub recent_leaders: Vec<LeaderSeen>,
-    /// How many more voters may fail before no majority is left; `None` when the leader could not
-    /// be asked.
+    /// How many more voters can fail without losing quorum, or `None` if the leader is unavailable.
     pub failure_tolerance: Option<usize>,
-    /// The members that run an earlier release, or that this node has never heard. Until they run
-    /// this release, the cluster writes nothing that they could not read.
+    /// The members that run an older or unknown release. Until they are upgraded, the cluster
+    /// writes only formats that they can read.
     pub earlier_releases: Vec<NodeId>,
-    /// How much longer than within one LAN the loss of the leader may take, milliseconds.
+    /// How much longer a failover may take than it would on a LAN.
     pub leader_change_added_ms: u64,
-    /// All members.
     pub members: Vec<MemberStatus>,
-    /// The status of the node that reports this.
     pub node: NodeStatus,
-    /// Why there is no cluster yet, or why this node takes no part in it.
+    /// Why the cluster has not formed yet, or why this node cannot participate in it.
     pub waiting_for: Option<String>,
 }
 
@@ -191,8 +167,8 @@ impl StatusReporter {
         }
     }
 
-    /// Adds what a member knows about itself. A member that does not answer the leader is not
-    /// asked.
+    /// Adds the status that the member reports about itself. Skips members that the leader can't
+    /// reach.
     async fn with_its_facts(&self, member: MemberStatus) -> MemberStatus {
         let (facts, health) = if member.node_id == self.local.node_id() {
             (Some(self.node_facts()), self.health(PROTOCOL))
@@ -206,7 +182,7 @@ impl StatusReporter {
                 _ => (None, None),
             }
         };
-        // Without a word from the leader, this answer decides.
+        // If the leader is unavailable, this response determines reachability.
         let reachable = member.reachable.or(Some(facts.is_some()));
         let Some(NodeFacts {
             fresh,
@@ -232,9 +208,9 @@ impl StatusReporter {
         }
     }
 
-    /// When a member was last heard. `known` is what the leader knows about it, if the leader has
-    /// answered. A new leader has never heard a member that failed before the election. Then this
-    /// node's own knowledge counts, or else the election.
+    /// Returns the time of the last contact with a member, preferably from the leader's `info`. A
+    /// new leader has had no contact with a member that failed before the election, so this falls
+    /// back to this node's last contact, and then to the election time.
     fn last_heard(&self, id: NodeId, known: Option<&MemberFacts>) -> Option<Timestamp> {
         let here = || {
             let heard_at = self.followers.last_counts().heard_at(id)?;
@@ -251,7 +227,7 @@ impl StatusReporter {
         }
     }
 
-    /// How many voters the cluster has. On the leader, also how many more of them may fail.
+    /// Returns the number of voters and, on the leader, how many more of them can fail.
     pub(crate) fn voters(&self) -> (usize, Option<usize>) {
         let Some(membership) = self.local.effective_membership() else {
             return (0, None);
@@ -265,7 +241,7 @@ impl StatusReporter {
         (membership.voter_ids().count(), tolerance)
     }
 
-    /// The health of this node, as far as a member with this protocol can read it.
+    /// Returns this node's health, omitting the fields that `protocol` does not support.
     pub(crate) fn health(&self, protocol: u32) -> Option<MemberHealth> {
         let seconds = Stats::get(&self.local.store.health.stats().full_in_seconds);
         let mut health = self.health.get()?()?;
@@ -288,7 +264,6 @@ impl StatusReporter {
         Some(health)
     }
 
-    /// What this node knows about itself.
     pub(crate) fn node_facts(&self) -> NodeFacts {
         let Freshness {
             fresh,
@@ -307,9 +282,8 @@ impl StatusReporter {
         }
     }
 
-    /// Why no cluster has formed yet. In a formed cluster: the wrong address of this node, the
-    /// refused handshakes, or that no other member answers. This may explain why this node is not
-    /// fresh.
+    /// Explains why the cluster has not formed or why this node is stale: a wrong address, rejected
+    /// handshakes, or unreachable members.
     fn why_apart(&self) -> Option<String> {
         if self.local.cluster_id().is_none() {
             return self.forming.waiting_for();

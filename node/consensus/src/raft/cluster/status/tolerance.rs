@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "curfew_consensus::raft::cluster::tolerance";
 
-/// How long a change must last before it is logged, in milliseconds. A new leader needs a short
-/// time to hear from its members.
+/// How long a change must last before it is logged. A new leader needs some time to contact the
+/// members.
 const LASTING_MS: u64 = 2_000;
 
-/// How many of the voters that answer may fail until no majority is left. `groups` has two sets of
-/// voters while they change, and both need a majority.
+/// Returns how many more voters can fail without losing quorum. A joint configuration has two voter
+/// sets, and both need a majority.
 pub(crate) fn failure_tolerance(
     groups: &[BTreeSet<NodeId>],
     answers: impl Fn(NodeId) -> bool,
@@ -29,11 +29,11 @@ fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// Logs on the leader how many machines may fail.
+/// Logs changes in failure tolerance while this node is the leader.
 #[derive(Default)]
 pub(crate) struct ToleranceLog {
     logged: Option<usize>,
-    /// A different number, and since when it holds.
+    /// A new value that has not been logged yet, and when it was first observed.
     next: Option<(usize, BootTime)>,
 }
 
@@ -73,8 +73,8 @@ impl ToleranceLog {
         }
     }
 
-    /// Returns the previous number, if a new number has lasted long enough. A new leader compares
-    /// with the number that its voters allow when all of them answer.
+    /// Returns the previous tolerance once a new value has lasted long enough. A new leader starts
+    /// from the tolerance of a fully healthy cluster.
     fn change(&mut self, tolerance: usize, voters: usize, now: BootTime) -> Option<usize> {
         let logged = *self
             .logged

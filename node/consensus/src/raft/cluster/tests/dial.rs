@@ -1,4 +1,4 @@
-//! Tests of a node that connects to another member.
+//! Tests for connections between members.
 
 use crate::raft::cluster::backup::only_member;
 use crate::raft::engine::types::{from_entry, from_vote, log_id};
@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 const CALLS: ConnectionKind = ConnectionKind::Calls(());
 const ROUND_TRIP: Duration = Duration::from_millis(400);
 
-/// Passes one connection on, and delays each response.
+/// Proxies one connection, delaying each response.
 async fn relay(listener: TcpListener, to: String, delays: Arc<AtomicU32>) -> std::io::Result<()> {
     let (mut from_near, mut to_near) = listener.accept().await?.0.into_split();
     let (mut from_far, mut to_far) = TcpStream::connect(to).await?.into_split();
@@ -41,7 +41,7 @@ async fn member_that_has_moved_far_away_is_reached() {
     // A slow machine can add enough delay to exceed even the timeout for distant nodes. With the
     // timeout for a LAN, however, no attempt could succeed.
     let delays = loop {
-        // The last measurement is from when node 2 was near.
+        // Record an outdated, LAN-like round-trip time for node 2.
         local.round_trips.note(2, 100);
         let delays = Arc::new(AtomicU32::new(0));
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -66,7 +66,7 @@ async fn removed_node_hears_so_during_the_pause_too() {
     let node = TestNode::alone(Plan::new(1)).await;
     let local = &node.cluster.0.local;
     let removed = WireError::Removed("removed".to_owned());
-    // Nothing can listen at this port, so an attempt after the pause fails in another way.
+    // Nothing can listen on port 0, so an attempt after the backoff fails with a different error.
     let in_the_pause = loop {
         local.known_peers.note_dialled(2, Some(&removed));
         local.backoff.note_failure(2, removed.to_string());

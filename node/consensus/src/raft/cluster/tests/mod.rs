@@ -1,3 +1,3 @@
-//! Tests with several nodes.
+//! Multi-node tests.
 
 mod dial;

@@ -1,5 +1,5 @@
-//! A node's periodic cluster maintenance: the first command, snapshots and purges, membership
-//! changes, and a leadership transfer if the node is not fit to lead.
+//! Periodic cluster maintenance: initialization, snapshots, log purging, membership changes, and
+//! transferring leadership away from an unhealthy leader.
 
 mod purge;
 mod snapshots;
@@ -20,18 +20,15 @@ use snapshots::snapshot_when_due;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Milliseconds between two rounds of these tasks.
 const CHECK_INTERVAL_MS: u64 = 200;
-/// How long the leader waits for the node that has formed the cluster, before it makes the first
-/// command itself, milliseconds.
+/// How long the leader waits for an unreachable bootstrap node before proposing `Init` itself.
 const FORMER_SILENT_MAX_MS: u64 = 5_000;
 
-/// How old the last entry may be before the leader writes another one that only carries the time,
-/// milliseconds (a day). After a restart, a cluster without recent entries looks as if it had been
-/// off.
+/// When the last entry is this old, the leader writes a no-op to record the time. Otherwise, an
+/// idle cluster would mistake a restart for a long outage.
 const LAST_ENTRY_AGE_MAX_MS: u64 = 24 * 3_600_000;
 
-/// Runs the tasks until this node stops.
+/// Runs the maintenance loop until this node stops.
 pub(crate) async fn run(core: Arc<ClusterCore>, init: MakeInit) {
     let mut last_transfer = None;
     let mut pace = DiskPace::default();
@@ -59,8 +56,8 @@ pub(crate) async fn run(core: Arc<ClusterCore>, init: MakeInit) {
     }
 }
 
-/// Proposes what the leader has to record, until this node stops. A write may wait long for a slow
-/// disk, and [`run`] must notice such a disk.
+/// Proposes the leader's periodic writes until this node stops. These can block on a slow disk, so
+/// they are kept out of [`run`], which has to detect slow disks.
 pub(crate) async fn record_when_due(core: Arc<ClusterCore>) {
     let mut is_upgraded = false;
     let runs = |task| !core.local.settings.disabled_tasks.contains(task);
@@ -82,15 +79,15 @@ pub(crate) async fn record_when_due(core: Arc<ClusterCore>) {
     }
 }
 
-/// Changes the data directory to the newest format, as soon as no member can go back to an earlier
-/// release. Returns whether it has that format.
+/// Upgrades the data directory to the newest format once no member can be downgraded. Returns
+/// whether the format is now current.
 async fn upgrade_format(local: &Local) -> bool {
     local.oldest_protocol() >= codec::FORMAT_4_LEVEL
         && local.store.health.writable()
         && local.store.log.upgrade_format().await.is_ok()
 }
 
-/// Makes the first command, if the cluster has none and it is the task of this node.
+/// Proposes `Init` if the cluster is uninitialized and this node is responsible for it.
 async fn first_command(
     core: &ClusterCore,
     init: &MakeInit,
@@ -103,13 +100,13 @@ async fn first_command(
     {
         return;
     }
-    // The command may be committed and not applied here yet. A second one would leave a useless
-    // root key on this node.
+    // `Init` may be committed but not yet applied locally. Proposing it again would leave an
+    // invalid root key on this node.
     if core.reads.barrier().await.is_err() || core.local.view.read().cluster().is_some() {
         return;
     }
     let (make, now) = (init.clone(), core.local.time.now());
-    // Generating RSA keys takes long, and this thread must send heartbeats.
+    // RSA key generation is slow and must not block heartbeats.
     let made = machine::spawn_blocking(move || make(cluster, now)).await;
     let init = match made.unwrap_or_else(|error| Err(error.to_string())) {
         Ok(init) => Init {
@@ -141,10 +138,9 @@ async fn first_command(
     }
 }
 
-/// Whether this node makes the first command. The node that makes it also gets the root API key.
-/// Operators expect the key on the node with the lowest id, which has formed the cluster, but
-/// another node may lead. The leader makes the command only if the node with the lowest id stays
-/// silent.
+/// Whether this node should propose `Init`, and therefore receive the root API key. Operators
+/// expect the key on the bootstrap node, which has the lowest ID, so the leader takes over only if
+/// that node stays unreachable.
 fn makes_first_command(core: &ClusterCore, former_silent_since: &mut Option<BootTime>) -> bool {
     let former = core.local.members().into_iter().map(|(id, _)| id).min();
     if former.is_none_or(|former| former == core.local.node_id()) {
@@ -163,7 +159,7 @@ fn makes_first_command(core: &ClusterCore, former_silent_since: &mut Option<Boot
     now.ms_since(*former_silent_since.get_or_insert(now)) >= FORMER_SILENT_MAX_MS
 }
 
-/// Begins to bound the bytes of the sessions, if this node leads a cluster that needs the bound.
+/// On the leader, sets the session memory limit if the cluster still needs one.
 async fn bound_session_bytes(core: &ClusterCore) {
     if !core.local.is_leader() || !core.local.view.read().should_bound_session_bytes() {
         return;
@@ -175,7 +171,7 @@ async fn bound_session_bytes(core: &ClusterCore) {
     }
 }
 
-/// Gives each kind of call its own share of the audit log, as soon as all members can do that.
+/// Divides the audit log's capacity by entry kind once all members support that.
 async fn share_audit_log(core: &ClusterCore) {
     let share = Command::ShareAuditLog(());
     let is_due = core.local.is_leader() && {
@@ -190,7 +186,7 @@ async fn share_audit_log(core: &ClusterCore) {
     }
 }
 
-/// Records the time in the log of a cluster that has no other writes.
+/// Writes a no-op entry to record the time if the cluster has been idle.
 async fn record_time(core: &ClusterCore) {
     if !core.local.is_leader() || !core.local.time.is_common() {
         return;
@@ -205,11 +201,11 @@ async fn record_time(core: &ClusterCore) {
     }
 }
 
-/// How often a node stores which entries the members have acknowledged, milliseconds.
+/// How often the members' acknowledged indexes are persisted.
 const DISKS_INTERVAL_MS: u64 = 5_000;
 
-/// Stores what this node knows about the disks of the members, while the node is up to date. It
-/// stores a new start of a member at once, and acknowledged entries every few seconds.
+/// Persists the members' disk history while this node is fresh. Member restarts are saved
+/// immediately, and acknowledged indexes every few seconds.
 pub(crate) async fn keep_disk_history(local: Arc<Local>, reads: Arc<Reads>) {
     let mut last = local.clock.boot();
     while !local.is_draining() {

@@ -1,4 +1,4 @@
-//! Decides which log entries are purged after a snapshot: all but those that a member still needs.
+//! Purges the log after a snapshot, retaining the entries that members still need.
 //!
 //! By default, openraft purges after each snapshot regardless of what the members have. Under load,
 //! a member that installs a snapshot would then find the next entries purged, need another
@@ -11,17 +11,17 @@ use curfew_model::domain::LogIndex;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::atomic::Ordering;
 
-/// How many entries below its last snapshot the leader keeps at most for a slow member. A member
-/// that is further behind needs another snapshot.
+/// The maximum number of entries before the last snapshot that the leader retains for a slow
+/// member. A member that is further behind needs another snapshot.
 const KEPT_FOR_MEMBERS_MAX: LogIndex = 1_000_000;
-/// How many bytes of entries the leader keeps at most for a slow member: 8 GiB.
+/// The maximum size of the log that the leader retains for a slow member.
 const KEPT_FOR_MEMBERS_BYTES_MAX: u64 = 8 << 30;
-/// How many bytes of the entries that the settings keep below a snapshot stay at most: 256 MiB.
+/// Caps the size of the log retained by the `log_keep_entries` setting.
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 
-/// Purges the entries that the last snapshot covers and no member needs. After a compromise, it
-/// also purges entries that the settings would retain and deletes older snapshots, because they
-/// contain the stolen keys. The retention settings are also ignored when disk space is low.
+/// Purges the entries that the last snapshot covers and no member needs. The retention settings are
+/// ignored when disk space is low and after a compromise. Snapshots that contain compromised keys
+/// are deleted too.
 pub(crate) async fn purge_log(local: &Local, monitor: &MemberMonitor) {
     let Some(raft) = local.raft() else { return };
     let (snapshot, purged) = {
@@ -62,8 +62,8 @@ pub(crate) async fn purge_log(local: &Local, monitor: &MemberMonitor) {
     }
 }
 
-/// The first index at which the state contains no stolen keys or secrets, or `None` if there has
-/// been no compromise.
+/// Returns the first index at which the state contains no compromised keys or secrets, or `None` if
+/// there has been no compromise.
 pub(crate) fn clean_from(local: &Local) -> Option<LogIndex> {
     local
         .view
@@ -72,8 +72,8 @@ pub(crate) fn clean_from(local: &Local) -> Option<LogIndex> {
         .and_then(|ended| ended.clean_from)
 }
 
-/// On the leader: the last matching index of each other member that is present. Empty if the disk
-/// is full: then no entries are kept for others.
+/// Returns the matched index of every other reachable member. The result is empty on a follower or
+/// if the disk is full, so that no entries are retained for others.
 fn matched_by_present_members(local: &Local, monitor: &MemberMonitor) -> Vec<LogIndex> {
     if !local.is_leader() || !local.store.health.writable() {
         return Vec::new();
@@ -92,8 +92,8 @@ fn matched_by_present_members(local: &Local, monitor: &MemberMonitor) -> Vec<Log
         .collect()
 }
 
-/// The last entry to purge: at most `wanted`. `matched` has the last matching index of each present
-/// member: the entries after the lowest one stay, but none up to `kept_from`.
+/// Returns the last index to purge, which is at most `target`. Entries that the slowest member
+/// still needs are retained, but only those after `retention_floor`.
 fn purge_upto(wanted: LogIndex, kept_from: LogIndex, matched: Vec<LogIndex>) -> LogIndex {
     let needed_after = matched.into_iter().min().unwrap_or(LogIndex::MAX);
     wanted.min(needed_after.max(kept_from))
@@ -145,7 +145,7 @@ mod tests {
         wait_for("the log is purged", || log.state().last_purged.is_some()).await;
     }
 
-    /// Holds back the syncs of the tables, and so the end of a snapshot installation.
+    /// Blocks table syncs, which keeps a snapshot installation from finishing.
     struct TablesGate(Arc<SyncGate>);
 
     impl Syncer for TablesGate {

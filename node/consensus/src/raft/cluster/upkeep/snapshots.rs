@@ -13,21 +13,20 @@ const LOG_TARGET: &str = "curfew_consensus::raft::cluster::upkeep";
 /// A snapshot is due when the log has grown by this many bytes or by the size of the last snapshot,
 /// whichever is larger, regardless of the number of entries.
 const SNAPSHOT_LOG_BYTES_MIN: u64 = 256 << 20;
-/// The same threshold when disk space is low.
+/// The log growth that triggers a snapshot when disk space is low.
 const SCARCE_LOG_BYTES_MIN: u64 = 8 << 20;
 /// Write rates above this don't make the entry count trigger snapshots more often, because a
 /// snapshot competes with the writes for CPU and disk. The byte thresholds still bound the log.
 const COUNTED_ENTRIES_PER_MS: u64 = 2;
 
-/// When this process last requested a snapshot.
+/// The applied index and time at which a snapshot was requested.
 #[derive(Clone, Copy)]
 pub(super) struct SnapshotRequest {
     index: LogIndex,
     at: BootTime,
 }
 
-/// Requests a snapshot if one is due. That is also the case after a compromise, because the previous
-/// snapshot still contains the stolen keys.
+/// Requests a snapshot if one is due, or if the previous snapshot contains compromised keys.
 pub(super) async fn snapshot_when_due(local: &Local, last: &mut Option<SnapshotRequest>) {
     let Some(raft) = local.raft() else { return };
     let (applied, snapshot, slowest) = {

@@ -11,15 +11,15 @@ use openraft::async_runtime::WatchReceiver as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How much longer than a ping an append may take, because the voters sync it, milliseconds.
+/// The estimated time that a voter needs to sync an append.
 const SYNC_MS: u64 = 20;
-/// A leader renews its lease no more often than this, milliseconds.
+/// The minimum interval between lease renewals.
 const RENEWAL_MIN_MS: u64 = 40;
-/// How often a node looks whether it has become a far leader.
+/// How often a node checks whether it needs to start renewing the lease.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The longest time between two entries that leaves no gap in the lease. `None` if heartbeats are enough, or
-/// if the majority is too far even for entries.
+/// Returns the longest interval between entries that keeps the lease valid, or `None` if heartbeats
+/// are enough or the latency is too high for renewals to help.
 fn renewal_ms(lease_ms: u64, heartbeat_ms: u64, round_trip_ms: u64) -> Option<u64> {
     let has_gaps = round_trip_ms > 0 && 2 * round_trip_ms + heartbeat_ms > lease_ms;
     let left_ms = lease_ms.saturating_sub(round_trip_ms + SYNC_MS);
@@ -41,7 +41,8 @@ pub(crate) async fn keep_write_lease(local: Arc<Local>, writes: Arc<Writes>) {
             sleep(CHECK_INTERVAL).await;
             continue;
         };
-        // Half of the time, because an entry may have come at the very start of the half before.
+        // Sleep for half the interval, because the last entry may date from the start of the
+        // previous sleep.
         let last = || raft.metrics().borrow_watched().last_log_index;
         let before = last();
         sleep(Duration::from_millis(renewal_ms / 2)).await;

@@ -30,11 +30,11 @@ use write_queues::{EndedWrite, FORWARD_TIMEOUT_MS, WriteQueues};
 
 /// The maximum size of an encoded request, in bytes. It must fit in a peer message.
 const WRITE_BYTES_MAX: usize = 8 << 20;
-/// How long a write waits for a leader before it fails as definitely not applied, in milliseconds.
+/// How long a write waits for a leader before it fails as definitely not applied.
 const LEADER_TIMEOUT_MS: u64 = 3_000;
-/// The delay before a retry, in milliseconds. A leader change triggers the retry earlier.
+/// The delay before a retry. A leader change triggers the retry earlier.
 const RETRY_MS: u64 = 20;
-/// How long a committed write waits for this node to apply it, in milliseconds.
+/// How long a committed write waits for this node to apply it.
 const VISIBLE_WAIT_MS: u64 = 2_000;
 
 /// Proposes writes to the replicated state.
@@ -303,7 +303,7 @@ impl Writes {
         ending.await
     }
 
-    /// Waits for a leader change, or until `at_most` has elapsed.
+    /// Waits for a leader change, or until `max_wait` has elapsed.
     async fn leader_change(&self, at_most: Duration) {
         let Some(raft) = self.local.raft() else {
             return sleep(at_most).await;

@@ -11,10 +11,10 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use std::time::Duration;
 
-/// How much of the lease must be left for the way of a write to openraft, milliseconds.
+/// A safety margin that lets a write reach openraft before the lease expires.
 const MARGIN_MS: u64 = 10;
 
-/// How long a response lets the leader write, from the moment of its request, milliseconds.
+/// Returns how long the leader may write after sending a message that a quorum acknowledged.
 pub(super) fn lease_ms(raft: &Raft) -> u64 {
     raft.config().election_timeout_max.saturating_sub(MARGIN_MS)
 }

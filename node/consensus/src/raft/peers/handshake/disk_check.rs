@@ -4,11 +4,10 @@ use crate::raft::peers::local::Local;
 use crate::raft::peers::wire::{DISKS_SINCE, DiskReport, Frames, Hello, WireError, receive, send};
 use curfew_model::domain::{DiskFacts, KnownDisk, LogIndex, NodeId};
 
-/// The check for one connection.
 pub(super) struct DiskCheck<'a> {
     local: &'a Local,
     peer: NodeId,
-    /// What this node remembered before the peer read its own disk's state.
+    /// The last known state of the peer's disk, captured before the peer builds its report.
     remembered: Option<KnownDisk>,
 }
 
@@ -22,7 +21,7 @@ impl<'a> DiskCheck<'a> {
         }
     }
 
-    /// Exchanges and evaluates the reports. Both nodes must have proven their identity.
+    /// Exchanges and evaluates the reports. Both nodes must already be authenticated.
     pub(super) async fn exchange(
         self,
         frames: &mut Frames,
@@ -65,8 +64,8 @@ impl<'a> DiskCheck<'a> {
             .hear(self.peer, &report.own, report.yours, own);
     }
 
-    /// Whether this node leads alone with a disk from before the peer joined. Such a node needs no
-    /// votes, so being rejected by the other members doesn't stop it.
+    /// Whether this node is the sole voter because its disk predates the peer's joining. Such a
+    /// node needs no votes, so being rejected by the other members doesn't stop it.
     fn shows_split_brain(&self, peers_memory: &KnownDisk) -> bool {
         let local = self.local;
         local.is_leader()

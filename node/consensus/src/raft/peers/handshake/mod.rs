@@ -24,35 +24,30 @@ use disk_check::DiskCheck;
 use futures::FutureExt as _;
 use futures::future::select_ok;
 
-/// How long connecting may take within one LAN, milliseconds.
 const LAN_CONNECT_MS: u64 = 500;
-/// How long a handshake may take within one LAN, milliseconds.
 const LAN_HANDSHAKE_MS: u64 = 1_000;
-/// How long connecting may take at an unknown distance, milliseconds.
+/// The connect timeout when the round-trip time is unknown.
 pub(crate) const CONNECT_TIMEOUT_MS: u64 = LAN_CONNECT_MS + slack_ms(EARTH_MS);
-/// How long a handshake may take at an unknown distance, milliseconds.
+/// The handshake timeout when the round-trip time is unknown.
 pub(crate) const HANDSHAKE_TIMEOUT_MS: u64 = LAN_HANDSHAKE_MS + slack_ms(EARTH_MS);
-/// Part of the text that refuses a removed node. A verdict has no code, so this text is part of the
-/// protocol. Only [`refused_by_peer`] reads it.
+/// Handshake rejections have no error code, so [`parse_rejection`] detects a removal by this text.
+/// It is part of the protocol and must not change.
 const WAS_REMOVED: &str = "was removed from the cluster";
-/// A node stops serving if a refusal from one of its members' addresses contains this text. Released
+/// A node stops serving if a rejection from a member's address contains this text. Released
 /// versions match on it, so it must not change.
 const WAS_REPLACED: &str = "was replaced after an entry that no member could apply";
-/// How many addresses of one host name are tried.
+/// The maximum number of IP addresses to try per host name.
 const ADDRESSES_MAX: usize = 8;
 
-/// A connection to a peer that has proven its identity, with the peer's hello.
 pub(crate) struct ProvenPeer {
     pub(crate) frames: Frames,
     pub(crate) hello: Hello,
 }
 
-/// Connects to a node and does the handshake. If one side refuses the other, the reason is recorded
-/// and logged.
+/// Connects to a node and performs the handshake. Rejections are recorded and logged.
 ///
 /// # Errors
-/// When the node cannot be reached or cannot prove its identity, or when either side refuses the
-/// other.
+/// Fails if the node is unreachable, authentication fails, or either side rejects the other.
 pub(crate) async fn dial(
     local: &Local,
     expected: Option<NodeId>,
@@ -80,10 +75,10 @@ pub(crate) async fn dial(
     dialled
 }
 
-/// Connects to a member, unless the last attempt has failed a moment ago.
+/// Like [`dial`], but backs off after a failed attempt.
 ///
 /// # Errors
-/// As [`dial`].
+/// Same as [`dial`].
 pub(crate) async fn dial_member(
     local: &Local,
     id: NodeId,
@@ -113,7 +108,8 @@ async fn dial_at(
     let stream = within(LAN_CONNECT_MS + slack_ms, connect(address)).await?;
     let encrypting = local.tls.connect(prepare(stream));
     let stream = within(LAN_HANDSHAKE_MS + slack_ms, encrypting).await?;
-    // The node answers, and may have moved. Only a complete handshake lets pings measure that.
+    // The node is responding, so use the longer timeout. Its latency may have increased, and pings
+    // can't measure that until the handshake completes.
     within(
         HANDSHAKE_TIMEOUT_MS,
         initiate(local, expected, stream, connection_kind),
@@ -135,18 +131,17 @@ pub(crate) async fn connect(address: &str) -> Result<TcpStream, WireError> {
     )
 }
 
-/// A node that has connected to this node.
 pub(crate) enum Dialler {
-    /// A node of the cluster, or one that may become part of it.
+    /// A current or prospective member.
     Peer(Box<ProvenPeer>),
     /// A new node with an invitation.
     New(Box<Secured>),
 }
 
-/// Does the handshake with a node that has connected to this one.
+/// Performs the handshake on an inbound connection.
 ///
 /// # Errors
-/// When the node cannot prove its identity, or when either side refuses the other.
+/// Fails if authentication fails or either side rejects the other.
 pub(crate) async fn answer(local: &Local, stream: TcpStream) -> Result<Dialler, WireError> {
     let answered = async {
         let secured = local.tls.accept(prepare(stream)).await?;
@@ -243,7 +238,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     let theirs: Hello = receive(&mut frames).await?;
     local.former_cluster.note_caller(&theirs);
     let mine = introduce(local, theirs.connection_kind);
-    // Send this before any check, so that the other side can find out by itself why it is refused.
+    // Send the hello before any checks, so that the peer can determine why it is being rejected.
     send(&mut frames, &mine).await?;
     let key = common_key(&local.secret, &mine, &theirs)?;
     check_key(&theirs, shown)?;
@@ -276,7 +271,7 @@ async fn respond(local: &Local, secured: Secured) -> Result<ProvenPeer, WireErro
     conclude(local, &facts, frames, theirs, &proof.needs).await
 }
 
-/// Checks whether this node and the peer may work together.
+/// Checks whether this node should accept the peer.
 async fn check_peer(
     local: &Local,
     me: &Facts,
@@ -284,7 +279,7 @@ async fn check_peer(
     needs: &Needs,
 ) -> Result<(), String> {
     if let Some(why) = local.contradiction.why() {
-        // The peer shows this text, where "this node" alone would seem to mean the peer.
+        // The peer logs this message, so make clear which node "this node" refers to.
         return Err(format!(
             "node {} reports about itself: \"{why}\"",
             local.node_id()
@@ -299,8 +294,7 @@ async fn check_peer(
     local.admit_disk(theirs.node_id).await
 }
 
-/// Checks that the hello names the key that the peer uses for TLS. So the hello is bound to that
-/// key too.
+/// Checks that the key in the hello matches the peer's TLS key.
 fn check_key(peer: &Hello, shown: NodeKeyHash) -> Result<(), WireError> {
     if peer.key == shown {
         Ok(())
@@ -372,7 +366,7 @@ fn introduce(local: &Local, connection_kind: ConnectionKind) -> Hello {
     }
 }
 
-/// The cluster secrets that the current keyring needs, as far as this node knows the keyring.
+/// Returns the cluster secrets required by this node's copy of the keyring.
 fn needed_secrets(local: &Local) -> Needs {
     let state = local.view.read();
     let mut secret_ids: Vec<_> = state
@@ -390,19 +384,16 @@ fn needed_secrets(local: &Local) -> Needs {
     }
 }
 
-/// Labels the proof of the side that accepted the connection, so that a proof of one side is not
-/// valid for the other.
+/// Each side's proof has its own label, so that it can't be reflected back to the sender.
 const ANSWERS: &[u8] = b"answers";
-/// Labels the proof of the side that opened the connection.
 const DIALS: &[u8] = b"dials";
 
-/// Everything that both sides have sent, in order. If a relay changes a message, the proofs fail.
-/// So a relay cannot remove a secret's id from a hello to make both sides use a weaker secret.
+/// The handshake messages so far, in order. Tampering invalidates the proofs, so an attacker cannot
+/// force a weaker secret by removing an ID from a hello.
 struct Transcript(Vec<u8>);
 
 impl Transcript {
-    /// Starts with the binding of the TLS connection, so that a relay cannot use a proof on another
-    /// connection.
+    /// Starts with the TLS channel binding, so that a proof cannot be reused on another connection.
     fn new(binding: &[u8; 32], dialler: &Hello, answerer: &Hello) -> Self {
         let mut transcript = Self(Vec::new());
         transcript.add(binding);
@@ -411,7 +402,7 @@ impl Transcript {
         transcript
     }
 
-    /// The bytes that `side` must prove when it sends its needs: these, and everything before.
+    /// Appends one side's label and required secrets, and returns the bytes to authenticate.
     fn and(&mut self, side: &[u8], needs: &Needs) -> Vec<u8> {
         self.add(side);
         self.add(&codec::encode(needs));
@@ -424,8 +415,8 @@ impl Transcript {
     }
 }
 
-/// The key with which both sides prove themselves. Fails if they have no protocol or no secret in
-/// common.
+/// Derives the key that authenticates both sides. Fails if they have no protocol version or secret
+/// in common.
 fn common_key(ring: &SecretRing, mine: &Hello, theirs: &Hello) -> Result<PeerKey, WireError> {
     if theirs.protocol < mine.oldest_protocol || mine.protocol < theirs.oldest_protocol {
         let spoken = |hello: &Hello| format!("{} to {}", hello.oldest_protocol, hello.protocol);
@@ -451,7 +442,7 @@ fn common_key(ring: &SecretRing, mine: &Hello, theirs: &Hello) -> Result<PeerKey
     ring.peer_key(&theirs.secret_ids).ok_or_else(none)
 }
 
-/// The facts about this node that the checks of a peer need.
+/// The local information that a peer's hello is checked against.
 struct Facts {
     node_id: NodeId,
     store_uuid: StoreUuid,
@@ -472,12 +463,11 @@ fn own_facts(local: &Local, needs: Needs) -> Facts {
     }
 }
 
-/// What this node knows about the id that a peer claims.
+/// The membership's record of the node ID that a peer claims.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KnownMember {
     pub(crate) retired: bool,
-    /// The key of the member; `None` if the member has not yet connected with a release that uses
-    /// keys.
+    /// `None` if the member has only run releases that predate node keys.
     key: Option<NodeKeyHash>,
 }
 
@@ -485,7 +475,7 @@ pub(crate) fn known(local: &Local, id: NodeId) -> KnownMember {
     // An uncommitted removal can still be overwritten, and the node can then become the leader.
     let committed_member = || local.committed_membership()?.get_node(&id).cloned();
     let member = local.member(id).or_else(committed_member);
-    // A node id is retired shortly before the membership drops it.
+    // A node ID is retired shortly before it is removed from the membership.
     let retired = member.is_none() && local.view.read().retired(id).is_some();
     KnownMember {
         retired,
@@ -493,7 +483,7 @@ pub(crate) fn known(local: &Local, id: NodeId) -> KnownMember {
     }
 }
 
-/// Checks whether this node may talk to the peer at all.
+/// Checks the peer's cluster, node ID, store, key, and secrets.
 fn evaluate(me: &Facts, other: &Hello, needs: &Needs, known: KnownMember) -> Result<(), String> {
     if let (Some(mine), Some(theirs)) = (me.cluster, other.cluster)
         && mine != theirs
@@ -535,9 +525,8 @@ fn evaluate(me: &Facts, other: &Hello, needs: &Needs, known: KnownMember) -> Res
     can_sign(me, other, needs)
 }
 
-/// Checks that both sides hold the secrets that wrap the signing keys. The side that has applied
-/// more knows the current keyring. The other side may have missed a rewrap, and must be let in to
-/// learn of it.
+/// Checks that both sides hold the secrets that wrap the signing keys. Only the newer keyring
+/// counts, because a node that missed a rewrap must be able to connect and catch up.
 fn can_sign(me: &Facts, other: &Hello, needs: &Needs) -> Result<(), String> {
     let present = if me.needs.applied >= needs.applied {
         &me.needs
@@ -567,7 +556,7 @@ fn same_disk(members: &[(NodeId, StoreUuid)], id: NodeId, disk: StoreUuid) -> Re
     }
 }
 
-/// Adopts the cluster of a proven peer, if the peer's membership names this node and its store.
+/// Adopts an authenticated peer's cluster ID if its membership includes this node and store.
 async fn adopt(local: &Local, other: &Hello) -> Result<(), WireError> {
     let (None, Some(cluster)) = (local.cluster_id(), other.cluster) else {
         return Ok(());
@@ -731,14 +720,14 @@ mod tests {
         let refused =
             evaluate(&me(), &node_2(), known(NodeKeyHash([9; 32]))).expect_err("another key");
         assert!(refused.contains("node.key"), "{refused}");
-        // The hello must name the key that the peer uses for TLS.
+        // The key in the hello must match the peer's TLS key.
         assert!(
             check_key(&node_2(), KEY_2).is_ok()
                 && check_key(&node_2(), NodeKeyHash([9; 32])).is_err()
         );
     }
 
-    /// A ring with one secret per byte; each secret repeats its byte.
+    /// Builds a ring with one secret for each byte, filled with that byte.
     fn ring(bytes: &[u8]) -> SecretRing {
         SecretRing::new(
             bytes
@@ -842,12 +831,12 @@ mod tests {
                 hex(id)
             ))
         };
-        // A secret is added, node by node.
+        // A new secret is being rolled out.
         assert_eq!(
             evaluated(&[OLD], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
             Ok(())
         );
-        // The old secret was removed too early, on the other side or on this one.
+        // The old secret was removed too early on one of the nodes.
         assert_eq!(
             evaluated(&[OLD, NEW], needing(7, &[OLD]), &[NEW], needing(7, &[OLD])),
             lacks(2, &OLD)
@@ -856,8 +845,7 @@ mod tests {
             evaluated(&[NEW], needing(7, &[OLD]), &[OLD, NEW], needing(7, &[OLD])),
             lacks(1, &OLD)
         );
-        // The keys were rewrapped. A node that missed this connects, with its old knowledge, to
-        // nodes without the old secret.
+        // A node that missed a rewrap can connect to nodes that no longer have the old secret.
         assert_eq!(
             evaluated(&[NEW], needing(9, &[NEW]), &[NEW, OLD], needing(7, &[OLD])),
             Ok(())
@@ -877,7 +865,6 @@ mod tests {
         );
     }
 
-    /// Whatever a relay changes between the two sides, neither accepts the other's proof.
     #[test]
     fn proof_is_bound_to_transcript_and_side() {
         let (strong, both) = (ring(&[1]), ring(&[1, 2]));
@@ -899,8 +886,7 @@ mod tests {
             &Transcript::new(&BINDING, &answerer, &dialler).and(ANSWERS, &needs),
             &answered
         ));
-        // Downgraded: a relay removes an id from a hello, so that only the other, leaked secret is
-        // proven.
+        // Downgraded: a relay removes an ID from a hello, leaving only a leaked secret.
         let weaker = Hello {
             secret_ids: strong.ids(),
             ..dialler.clone()
@@ -917,7 +903,7 @@ mod tests {
             &Transcript::new(&[8; 32], &dialler, &answerer).and(ANSWERS, &needs),
             &answered
         ));
-        // Replayed: the nonce is another one. Then: the needs are not those that were sent.
+        // Replayed: the proof is reused with a different nonce or different required secrets.
         let again = Hello {
             nonce: [9; 32],
             ..dialler.clone()
@@ -930,7 +916,7 @@ mod tests {
             &Transcript::new(&BINDING, &dialler, &answerer).and(ANSWERS, &needing(7, &[])),
             &answered
         ));
-        // Both proofs of one handshake: the second also covers the needs of the first.
+        // The initiator's proof also covers the responder's required secrets.
         let mut transcript = Transcript::new(&BINDING, &dialler, &answerer);
         let _ = transcript.and(ANSWERS, &needs);
         let dialled = key.prove(&transcript.and(DIALS, &needs));

@@ -11,34 +11,30 @@ use std::str::FromStr;
 
 /// The prefix of every invitation code, so that people and secret scanners can recognize it.
 pub const PREFIX: &str = "cfi_";
-/// Bytes of the checksum at the end. It distinguishes a damaged invitation from one that the
-/// cluster does not know.
+/// The length of the trailing checksum, which distinguishes a corrupt invitation from an unknown
+/// one.
 const CHECKSUM_BYTES: usize = 4;
-/// The longest text that is parsed, bytes.
 const TEXT_MAX_BYTES: usize = 16 * 1024;
 
 /// Everything that a new node needs to find the cluster and to prove that it is invited.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InvitationCode {
-    /// The cluster that invites.
     pub cluster: ClusterId,
-    /// The public id of the invitation.
     pub id: InvitationId,
-    /// The secret of the invitation. The cluster stores only its hash.
+    /// The cluster stores only the hash of this secret.
     pub secret: [u8; 32],
     /// Peer addresses of members.
     pub addresses: Vec<String>,
 }
 
 impl InvitationCode {
-    /// The hash of the secret, which the cluster stores.
+    /// Returns the hash of the secret.
     #[must_use]
     pub fn hash(&self) -> SecretHash {
         hash_of(&self.secret)
     }
 }
 
-/// The hash of an invitation's secret.
 pub(crate) fn hash_of(secret: &[u8; 32]) -> SecretHash {
     SecretHash(
         digest(&SHA256, secret)
@@ -74,12 +70,10 @@ impl fmt::Debug for InvitationCode {
 /// The reason a string is not a valid invitation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum InvalidInvitation {
-    /// The text is not an invitation.
     #[error(
         "this is not an invitation: copy the text that `curfew cluster invite` prints; it begins with {PREFIX}"
     )]
     Other,
-    /// The text is a damaged or incomplete invitation.
     #[error("the invitation is damaged or incomplete: copy it again, from {PREFIX} to the end")]
     Damaged,
 }
@@ -87,7 +81,7 @@ pub enum InvalidInvitation {
 impl FromStr for InvitationCode {
     type Err = InvalidInvitation;
 
-    /// Ignores white space, because terminals and mail programs break long lines.
+    /// Ignores whitespace, because terminals and email clients wrap long lines.
     fn from_str(text: &str) -> Result<Self, InvalidInvitation> {
         if text.len() > TEXT_MAX_BYTES {
             return Err(InvalidInvitation::Other);

@@ -25,22 +25,21 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a member may take to admit a new node, milliseconds. This includes a change of the
-/// membership, and a check that the new node can be reached.
+/// How long a member may take to admit a new node, including the reachability check and the
+/// membership change.
 const ADMISSION_TIMEOUT_MS: u64 = 20_000;
-/// How long a new node keeps asking while no member can be reached.
+/// How long a new node retries while no member is reachable.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(10);
-/// How long a new node keeps asking while members respond but cannot admit it, for example during
-/// an election.
+/// How long a new node retries while members respond but cannot admit it, such as during an
+/// election.
 const NOT_NOW_MAX: Duration = Duration::from_secs(60);
-/// The pause between two rounds of requests, milliseconds.
 const PAUSE_MS: u64 = 500;
-/// The first bytes of the message that the member authenticates.
+/// The domain separation label for the member's proof.
 const LABEL: &[u8] = b"curfew join v1";
-/// The refusal of an empty node has these words.
+/// Identifies a rejection from a node that has no cluster.
 const NO_CLUSTER: &str = "no cluster yet";
 
-/// The first message of the new node.
+/// The new node's first message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Knock {
     cluster: ClusterId,
@@ -49,19 +48,17 @@ struct Knock {
 }
 
 tagged! {
-    /// The member's response to [`Knock`].
     #[derive(Clone, PartialEq, Eq, Debug)]
     enum Greeting {
         /// The proof that the member knows the invitation.
         1 => Proof([u8; 32]),
-        /// The member cannot admit the node, and why.
         2 => Refused(String),
         /// The member does not know the invitation; another member may.
         3 => Unknown(()),
     }
 }
 
-/// What the new node sends after a valid proof.
+/// Sent by the new node after it has verified the member's proof.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct JoinApplication {
     secret: [u8; 32],
@@ -71,24 +68,21 @@ struct JoinApplication {
 }
 
 tagged! {
-    /// The response to [`JoinApplication`]. After an admission, [`Inherited`] follows. Earlier releases
-    /// neither send nor read that message.
+    /// The response to an [`AdmissionRequest`]. On success, [`InheritedSettings`] follows in a
+    /// separate message, which older releases neither send nor read.
     #[derive(Clone, PartialEq, Eq)]
     pub(crate) enum Decision {
         1 => Admitted(Admitted),
-        /// The node is refused, and why.
         2 => Refused(String),
-        /// The node cannot be admitted at the moment, and must ask again.
         3 => NotNow(String),
     }
 }
 
-/// What a new node receives.
+/// The identity and configuration that a new node receives.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admitted {
-    /// Its id.
     pub node_id: NodeId,
-    /// The cluster secrets. The first one wraps keys.
+    /// The cluster secrets. The first secret wraps keys.
     pub secrets: Vec<Vec<u8>>,
     /// The peer addresses of the other members.
     pub members: Vec<String>,
@@ -102,14 +96,13 @@ fn prove(hash: &SecretHash, binding: &[u8; 32]) -> hmac::Tag {
     hmac::sign(&key, &[LABEL, binding].concat())
 }
 
-/// A new node that has shown the secret of its invitation.
+/// A connection from an invited node that is waiting for the admission decision.
 pub(crate) struct Guest {
     frames: Frames,
     pub(crate) newcomer: Newcomer,
 }
 
-/// Runs the exchange until both sides have proven themselves. `None` when the member has refused
-/// the node, and told it why.
+/// Runs the member's side of the mutual authentication. Returns `None` after sending a rejection.
 pub(crate) async fn greet(local: &Local, secured: Secured) -> Result<Option<Guest>, WireError> {
     let Secured {
         stream,
@@ -177,7 +170,6 @@ pub(crate) async fn greet(local: &Local, secured: Secured) -> Result<Option<Gues
 }
 
 impl Guest {
-    /// Sends the decision to the node.
     pub(crate) async fn tell(mut self, local: &Local, decision: &Decision) {
         let peer = &self.newcomer.peer;
         match decision {
@@ -201,7 +193,8 @@ impl Guest {
 }
 
 impl Decision {
-    /// Both messages of an admission go out in one write, so the new node gets both or neither.
+    /// Sends the response and the inherited settings in a single write, so the new node gets both
+    /// or neither.
     async fn send(&self, frames: &mut Frames) -> Result<(), WireError> {
         let Self::Admitted(admitted) = self else {
             return send(frames, self).await;
@@ -210,7 +203,7 @@ impl Decision {
         send(frames, &admitted.inherited).await
     }
 
-    /// Admits the node that has this store, if the membership names it.
+    /// Admits the node if the membership contains its store ID.
     pub(crate) fn by_membership(local: &Local, store_uuid: StoreUuid) -> Self {
         let Some(membership) = local.effective_membership() else {
             return Self::NotNow("the node is starting".to_owned());
@@ -236,39 +229,37 @@ impl Decision {
     }
 }
 
-/// What a node says about itself when it asks for admission.
+/// The details that a node sends when it requests admission.
 pub(crate) struct Applicant {
     pub(crate) store_uuid: StoreUuid,
-    /// Its peer address, as the members reach it.
+    /// The advertised peer address.
     pub(crate) peer: String,
-    /// Its API address.
+    /// The advertised API address.
     pub(crate) api: String,
 }
 
 /// A node that wants to join.
 pub struct NewNode {
-    /// Its key.
     pub key: NodeKey,
-    /// The id of its store.
     pub store_uuid: StoreUuid,
-    /// Its peer address, as the members reach it.
+    /// The advertised peer address.
     pub peer: String,
-    /// Its API address.
+    /// The advertised API address.
     pub api: String,
 }
 
-/// Why a node could not join, as a sentence for the operator.
+/// An operator-facing message that explains why a node could not join.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct JoinError(String);
 
-/// Asks the members that the invitation names, in turn and repeatedly, until one admits this node.
+/// Tries the members listed in the invitation repeatedly until one admits this node.
 ///
-/// `peer_listener` must accept the connections to `node.peer`: the leader checks that this node
-/// responds there.
+/// `peer_listener` must accept connections to `node.peer`, because the leader checks that the
+/// address is reachable.
 ///
 /// # Errors
-/// When a member refuses, or when no member can admit the node in time.
+/// Fails if a member rejects the node or no member admits it in time.
 pub async fn join(
     code: &InvitationCode,
     node: &NewNode,
@@ -291,8 +282,7 @@ pub async fn join(
     }
 }
 
-/// Accepts the connections with which the leader checks this node's address. The TLS handshake
-/// shows the node's key.
+/// Accepts the leader's reachability probes. The TLS handshake proves this node's identity.
 async fn accept_checks(tls: &Arc<Tls>, listener: &TcpListener) {
     loop {
         match listener.accept().await {
@@ -307,19 +297,19 @@ async fn accept_checks(tls: &Arc<Tls>, listener: &TcpListener) {
     }
 }
 
-/// The response of one member.
+/// The outcome of a join attempt with one member.
 enum InvitationReply {
     Admitted(Admitted),
     Refused(String),
     NotNow(String),
-    /// The member does not know the invitation.
     Unknown,
 }
 
-/// Asks each member once. `None` if the invitation does not exist yet, or no member can be reached.
+/// Tries each member once. Returns `None` if the invitation does not exist yet or no member is
+/// reachable.
 ///
 /// # Errors
-/// When a member knows the invitation, and does not admit this node.
+/// Fails if a member recognizes the invitation but does not admit this node.
 pub(crate) async fn ask_once(
     code: &InvitationCode,
     node: &Applicant,
@@ -328,7 +318,7 @@ pub(crate) async fn ask_once(
     for address in &code.addresses {
         match ask(code, node, tls, address).await {
             Ok(InvitationReply::Admitted(admitted)) => return Ok(Some(admitted)),
-            // After a recovery, several nodes are empty.
+            // After a recovery, other nodes may be empty too, so try the next address.
             Ok(InvitationReply::Refused(reason)) if reason.contains(NO_CLUSTER) => {}
             Ok(InvitationReply::Refused(reason) | InvitationReply::NotNow(reason)) => {
                 return Err(JoinError(reason));
@@ -451,7 +441,8 @@ async fn ask(
     )
 }
 
-/// A member of an earlier release closes the connection, and passes nothing on.
+/// Falls back to the defaults if the member runs an older release, which just closes the
+/// connection.
 async fn receive_inherited(frames: &mut Frames) -> Result<Inherited, WireError> {
     match within(HANDSHAKE_TIMEOUT_MS, receive(frames)).await {
         Err(WireError::Closed | WireError::Io(_)) => Ok(Inherited::default()),

@@ -9,10 +9,10 @@ use futures::{StreamExt as _, stream};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::sync::mpsc;
 
-/// A node with less free space accepts no entries, because a failed write crashes the process, and
-/// votes need space too. Heartbeats continue on their own connection.
+/// Below this much free space, a node rejects entries, because a failed write crashes the process
+/// and votes need space too. Heartbeats continue on their own connection.
 const FREE_BYTES_MIN: u64 = 4 << 20;
-/// The maximum number of decoded appends that wait for openraft.
+/// The maximum number of decoded appends queued for openraft.
 const QUEUED_MAX: usize = 8;
 
 /// Serves one connection until it closes. `protocol` is the newest one that both sides support.

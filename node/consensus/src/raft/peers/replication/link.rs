@@ -16,7 +16,7 @@ use std::time::Duration;
 
 /// How often a link reports its own progress and checks the peer's.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// How many consecutive failures double a timeout.
+/// The maximum number of times that a timeout is doubled.
 const DOUBLINGS_MAX: u32 = 4;
 
 /// Extends a timeout after failures, so that a link or disk with long stalls eventually succeeds.
@@ -46,8 +46,8 @@ impl Link {
         }
     }
 
-    /// Buffers a message, which is written while the link receives. The caller limits how many
-    /// messages are in flight.
+    /// Buffers a message to be written during [`Self::receive`]. The caller must limit the number
+    /// of messages in flight.
     pub(super) fn queue(&mut self, message: &impl Serialize) -> Result<(), WireError> {
         let frame = Bytes::from(codec::encode(message));
         Ok(self.frames.start_send_unpin(frame)?)

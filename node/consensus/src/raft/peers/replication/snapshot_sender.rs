@@ -21,9 +21,9 @@ const LOG_TARGET: &str = "curfew_consensus::raft::peers::network";
 /// How long a transfer may make no progress. This is generous because a retry starts over.
 pub(super) const STALL_MS: u64 = 10_000;
 const CHUNK_BYTES: usize = 256 * 1024;
-/// The pause after the first failed transfer.
+/// The initial delay before retrying a failed transfer.
 const RETRY_MS: u64 = 250;
-/// The slowest expected installation on an earlier release, which doesn't report its progress.
+/// The slowest expected installation rate on older releases, which don't report progress.
 const INSTALL_BYTES_PER_MS: u64 = 1_000;
 
 pub(crate) struct SnapshotSender {
@@ -118,7 +118,7 @@ impl SnapshotSender {
         self.check_undisputed()
     }
 
-    /// A copy of a wrong state would count as a second vote for that state.
+    /// A disputed state must not be copied, because the copy would count as a second vote for it.
     fn check_undisputed(&self) -> Result<(), WireError> {
         match self.local.is_data_suspect() {
             true => Err(WireError::Refused(format!(

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::admin::ca";
 
-/// How long the response to a write waits until this node has applied the write.
+/// How long to wait for a write to be applied locally before responding.
 const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -91,7 +91,7 @@ impl ReadRequest for ShowCa {
 
 /// One step of a CA rotation. Each step has a dedicated route.
 pub(crate) trait CaStep: Default {
-    /// The change for these CAs, and the name of the CA that it concerns.
+    /// Returns the change to propose and the name of the affected CA.
     async fn change(call: &Call, ring: &CaRing) -> Result<(CaChange, String), Problem>;
 }
 
@@ -105,8 +105,8 @@ impl CaStep for AddCa {
             return Err(out_of_order(ring));
         }
         let (cluster, secrets) = (&call.shared.cluster, &call.shared.secrets);
-        // Prefer the first secret, because a CA that was only ever encrypted with the new secret
-        // survives the replacement of a compromised one.
+        // Prefer the active secret. A CA that was never encrypted with an older secret can be kept
+        // if that older secret turns out to be compromised.
         let secret_id = match cluster.holders_that_encrypt().await {
             Ok(_) => secrets.first_id(),
             Err(_) => cluster.view().read().common_secret_id().ok_or_else(no_ca)?,
@@ -187,7 +187,7 @@ impl<Step: CaStep> WriteRequest for Step {
     }
 }
 
-/// The name of the CA that does not sign, if it fits the step.
+/// Returns the secondary CA's name, or an error if there is none or it fails `predicate`.
 fn name_of_other_ca(ring: &CaRing, fits: impl Fn(&OtherCa) -> bool) -> Result<String, Problem> {
     let other = ring.other.as_ref().filter(|other| fits(other));
     other

@@ -1,4 +1,4 @@
-//! Routes for the signing keys: list, rotate, withdraw.
+//! Routes to list, rotate, and withdraw signing keys.
 
 use crate::request::call::{Call, HandlerResult};
 use crate::request::confirm::{self, ConfirmLevel};
@@ -21,11 +21,10 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::admin::keyring";
 
-/// The maximum length of a key ID (`kid`), in bytes.
 const KID_MAX_BYTES: usize = 64;
-/// How often a change is tried while other requests change the keyring.
+/// Maximum attempts at an update that conflicts with concurrent keyring updates.
 const TRIES_MAX: usize = 16;
-/// How long the response to a write waits until this node has applied the write.
+/// How long to wait for a write to be applied locally before responding.
 const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Options for replacing the signing key.
@@ -68,8 +67,8 @@ impl ReadRequest for ListSigningKeys {
 /// requests rotate only once.
 pub(crate) struct SigningKeyRotation {
     force: bool,
-    /// The key id that signed when the request arrived. If another key signs by the time of the
-    /// change, the rotation has already happened. Other changes of the keyring do not matter.
+    /// The ID of the signing key when the request arrived. If it has changed since, a concurrent
+    /// request has already rotated the key.
     signer: Option<String>,
 }
 
@@ -110,8 +109,7 @@ impl WriteRequest for SigningKeyRotation {
     }
 }
 
-/// `POST /admin/v1/keys/{kid}/withdraw`: withdraws a key. JWTs that it signed are not accepted any
-/// more.
+/// `POST /admin/v1/keys/{kid}/withdraw`: invalidates a key and all JWTs signed with it.
 pub(crate) struct SigningKeyWithdrawal {
     kid: String,
     reason: Option<String>,
@@ -140,8 +138,7 @@ impl WriteRequest for SigningKeyWithdrawal {
             .confirm_place(self.confirm.confirms())
             .await?;
         let mut was_good = false;
-        // If another request changes the keyring first, the next try withdraws this key. A key is
-        // withdrawn only once.
+        // Withdrawal is idempotent, so it is safe to retry after a concurrent keyring update.
         let written = change(call, |made| {
             was_good = made.keyring.verifies(&self.kid);
             Ok(withdrawal(made, &self.kid, self.reason.as_ref()))
@@ -175,8 +172,7 @@ impl WriteRequest for SigningKeyWithdrawal {
     }
 }
 
-/// Proposes a change of the current keyring, with a new next key. Tries again if another change was
-/// applied first.
+/// Generates a next key and proposes a keyring update with it, retrying on conflict.
 async fn change(
     call: &Call,
     mut command: impl FnMut(Successor) -> Result<Command, Problem>,
@@ -221,7 +217,7 @@ fn withdrawal(made: Successor, kid: &str, reason: Option<&String>) -> Command {
     })
 }
 
-/// Reads the key id in the path. Only `apply` checks whether the key exists.
+/// Parses the key ID in the path without checking that the key exists.
 fn kid_of(call: &Call) -> Result<String, Problem> {
     let kid = call.part("kid")?;
     let well_formed = (1..=KID_MAX_BYTES).contains(&kid.len())
@@ -237,7 +233,6 @@ fn kid_of(call: &Call) -> Result<String, Problem> {
     }
 }
 
-/// The response to a write: the keyring as this node has it now.
 fn respond_with_keyring(
     call: &Call,
     index: LogIndex,

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::admin::secrets";
 
-/// How often a rewrap is tried while other requests change the keyring.
+/// Maximum attempts at a rewrap that conflicts with concurrent keyring updates.
 const TRIES_MAX: usize = 3;
-/// How long a rewrap waits until this node has applied one of its entries.
+/// How long to wait for each rewrap entry to be applied locally.
 const APPLIED_WAIT_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -69,13 +69,13 @@ impl From<(NodeId, Option<Vec<[u8; 8]>>)> for SecretHolder {
     }
 }
 
-/// `POST /admin/v1/secrets/rewrap`: encrypts the values of every kind with the first cluster secret
-/// of this node.
+/// `POST /admin/v1/secrets/rewrap`: re-encrypts all encrypted values with this node's active
+/// cluster secret.
 #[derive(Default)]
 pub(crate) struct KeyRewrap {
-    /// The keys that this request moved; empty when its response is replayed.
+    /// IDs of the keys that this request rewrapped. Empty for a replayed response.
     rewrapped: Vec<String>,
-    /// Whether a member of an earlier release has stopped this request.
+    /// Whether the rewrap stopped because a member runs an older release.
     has_older_member: bool,
 }
 
@@ -113,7 +113,7 @@ impl KeyRewrap {
             .into())
     }
 
-    /// Proposes entries sequentially until this node finds no more values of this kind.
+    /// Rewraps all values of one kind, one log entry at a time.
     async fn move_values(&mut self, call: &Call, kind: EncryptedKind) -> Result<(), Problem> {
         let (cluster, mut from) = (&call.shared.cluster, 0);
         while let Some((command, next)) = scan_encrypted(call, move |ring, read| {
@@ -132,14 +132,15 @@ impl KeyRewrap {
             if let Outcome::Refused(refusal) = done.outcome {
                 return Err(problems::refused(refusal));
             }
-            // The next slice must show a value that a write has moved before this entry.
+            // Wait for this entry, so that the next batch sees values that earlier writes have
+            // moved.
             cluster.caught_up(done.index, APPLIED_WAIT_MAX).await?;
             from = next;
         }
         Ok(())
     }
 
-    /// Why the other secrets must stay. `not_first` names the members that encrypt with one of them.
+    /// Returns the reasons why the old secrets cannot be removed yet.
     fn obstacles(&self, not_first: Option<String>, counts: &[EncryptedCount]) -> Vec<String> {
         let advice = if self.has_older_member {
             "a member runs an earlier release or has never contacted the leader; upgrade and start all nodes, then run this again"
@@ -170,8 +171,8 @@ impl WriteRequest for KeyRewrap {
     async fn act(&mut self, call: &Call) -> Result<AppliedWrite, Unwritten> {
         let written = self.move_signing_keys(call).await?;
         let rest = async {
-            // A member that encrypts with another secret would add values all the while. And its
-            // secret may be the new one.
+            // Continue only if all members use the same active secret. Otherwise, a member would
+            // keep adding values under a different secret, which may even be the newer one.
             if not_first(call).await?.is_none() {
                 for kind in EncryptedKind::ALL {
                     self.move_values(call, *kind).await?;
@@ -184,7 +185,7 @@ impl WriteRequest for KeyRewrap {
         Ok(written)
     }
 
-    /// Counts the values again, so that a replay is as true as the first response.
+    /// Recounts the values so that a replayed response is also up to date.
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
         let not_first = not_first(call)
             .await
@@ -224,7 +225,7 @@ impl WriteRequest for KeyRewrap {
     }
 }
 
-/// Catches up with a quorum and lists the members that encrypt with a different secret from this
+/// Catches up with a quorum, then describes any members whose active secret differs from this
 /// node's.
 async fn not_first(call: &Call) -> Result<Option<String>, Problem> {
     match call.shared.cluster.holders_that_encrypt().await {
@@ -236,7 +237,7 @@ async fn not_first(call: &Call) -> Result<Option<String>, Problem> {
     }
 }
 
-/// Scans the encrypted values on a blocking thread, holding the state lock for one slice at a time.
+/// Scans the encrypted values on a blocking thread, holding the state lock for one batch at a time.
 async fn scan_encrypted<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&SecretRing, &dyn Fn(EncryptedKind, u64) -> EncryptedSlice) -> T + Send + 'static,
@@ -248,7 +249,6 @@ async fn scan_encrypted<T: Send + 'static>(
     result.map_err(|_| NotDone::Draining.into())
 }
 
-/// The error of a rewrap that has done a part of its work.
 fn partly_done(problem: &Problem) -> Problem {
     let cause = problems::cause_in(problem).trim_start_matches("nothing was done: ");
     Problem::new(

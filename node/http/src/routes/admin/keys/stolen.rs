@@ -33,7 +33,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "curfew_api::admin::stolen";
 
-/// How long the response waits until this node has applied the write.
+/// How long to wait for the write to be applied locally before responding.
 const SHOWN_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -141,7 +141,7 @@ pub(crate) struct ReplaceSecret {
 impl WriteRequest for ReplaceSecret {
     async fn read(call: &mut Call) -> Result<Self, Problem> {
         let request: ReplaceSecretRequest = call.body().await?.read()?;
-        // The caller gets the root API key.
+        // All scopes are required, because the caller ends up holding the root API key.
         let every = ApiScope::ALL
             .into_iter()
             .fold(ApiScopes::NONE, ApiScopes::with);
@@ -237,7 +237,8 @@ impl WriteRequest for ReplaceSecret {
     }
 
     async fn answer(&self, call: &Call, written: AppliedWrite) -> HandlerResult {
-        // The write is committed. If this node does not apply it in time, the error says so.
+        // The write is committed. If it isn't applied locally in time, `build_response` reports
+        // that.
         let _ = call
             .shared
             .cluster
@@ -248,7 +249,8 @@ impl WriteRequest for ReplaceSecret {
 }
 
 impl ReplaceSecret {
-    /// Shows what has ended, or what would end. `written` is the entry of this request.
+    /// Reports what was revoked or, in a dry run, would be. `write_index` is the log index of this
+    /// request's write, if it made one.
     fn show(&self, call: &Call, is_done: bool, written: Option<LogIndex>) -> HandlerResult {
         let cluster = &call.shared.cluster;
         let (done, ended, api_keys, webhooks) = {
@@ -325,8 +327,7 @@ async fn given_away(call: &Call) -> Result<Option<GivenAway>, Problem> {
         let shown: BTreeSet<_> = rewrap::values(read).filter_map(|it| it.session).collect();
         let mut newest = shown.into_iter().rev();
         let listed: Vec<_> = newest.by_ref().take(LISTED_MAX).collect();
-        // Read this after the scan, because the scan misses recorded writes that are discarded
-        // while it runs.
+        // Read this after the scan, which misses any idempotency records pruned while it runs.
         let forgotten = scan.view.read().shown_tokens_below();
         let rev_below = newest.next().map_or(0, |rev| rev + 1).max(forgotten);
         let mut counts = GivenAwayCounts::default();
@@ -341,7 +342,8 @@ async fn given_away(call: &Call) -> Result<Option<GivenAway>, Problem> {
             }
             ControlFlow::Continue(())
         });
-        // A login moves a stored session to a start index that the scan has passed. This walk follows it.
+        // A concurrent login gives a stored session a new revision, so the scan above can miss it.
+        // Iterating over the encrypted session keys still finds it.
         let read = |from| {
             scan.view
                 .read()
@@ -358,7 +360,7 @@ async fn given_away(call: &Call) -> Result<Option<GivenAway>, Problem> {
 }
 
 fn not_replaced(problem: Problem) -> Problem {
-    // Before `apply`, only a member of an earlier release causes a conflict.
+    // A proposal fails with a conflict only if a member runs an older release.
     if problem.kind() != Kind::Conflict {
         return problem;
     }
@@ -388,7 +390,7 @@ fn api_keys(state: &State, is_done: bool, are_kept: bool) -> Vec<String> {
     }
 }
 
-/// Refuses if the first cluster secret of this node may be the leaked one.
+/// Fails if this node's active cluster secret could be the leaked one.
 fn must_be_new(state: &State, secret_id: &[u8; 8]) -> Result<(), Problem> {
     let is_old = state
         .keyring()
@@ -410,7 +412,7 @@ fn must_be_new(state: &State, secret_id: &[u8; 8]) -> Result<(), Problem> {
     }
 }
 
-/// Makes the new signing keys. An RSA key is slow to make, so a blocking thread makes them.
+/// Generates signing keys on a blocking thread, because RSA key generation is slow.
 async fn new_keyring(call: &Call) -> Result<Keyring, Problem> {
     let (ring, now, nonces) = (
         call.shared.secrets.clone(),

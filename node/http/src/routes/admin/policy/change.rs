@@ -1,5 +1,4 @@
-//! Parses a policy change, which consists of an optional preset and new values for some settings.
-//! All other settings are left unchanged.
+//! Parses a policy update: an optional preset and new values for individual settings.
 
 use super::settings::{NamedSettings, schemas};
 use super::values::{LimitName, TypName};
@@ -25,7 +24,7 @@ pub(crate) struct PolicyRequest {
     issuer: Option<String>,
     jwt_typ: Option<TypName>,
     audit_entries_max: Option<u64>,
-    /// 0 stands for `null`.
+    /// 0 represents `null`.
     audit_retention_seconds: Option<u64>,
 }
 
@@ -100,7 +99,7 @@ impl JsonSchema for PolicyRequest {
     }
 }
 
-/// The schemas of the settings that are stored separately from the policy record.
+/// Returns the schemas of the settings that are stored outside the policy record.
 pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
     let mut typ = generator.subschema_for::<TypName>().to_value();
     typ["description"] = json!("The `typ` value in the JWT header");
@@ -132,9 +131,8 @@ pub(super) fn besides(generator: &mut SchemaGenerator) -> Map<String, Value> {
         .collect()
 }
 
-/// A policy in the form of a response, with the settings under `policy`, so that a caller can edit
-/// a response and send it back. `version` must be the current version. The other members are
-/// accepted and ignored.
+/// A request in the response format, which lets a caller edit a response and send it back.
+/// `version` must be current, and the read-only fields are ignored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PolicyDocument {
@@ -151,29 +149,25 @@ struct PolicyDocument {
     _changed: Option<IgnoredAny>,
 }
 
-/// A checked [`PolicyRequest`].
+/// A validated [`PolicyRequest`]. Settings that are `None` are left unchanged.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct PolicyChange {
-    /// Whether the caller only wants to see the result.
     pub(super) dry_run: bool,
     /// The `version` in the body, if the body is a [`PolicyDocument`].
     pub(super) version: Option<u64>,
-    /// The new issuer, if the request names one.
     pub(super) issuer: Option<String>,
-    /// The new type of the JWTs, if the request names one.
     pub(super) jwt_typ: Option<JwtTyp>,
-    /// The new number of audit entries to keep, if the request names one.
     pub(super) audit_entries_max: Option<u64>,
-    /// The new audit log retention, if the request specifies one. 0 means no limit.
+    /// 0 means no limit.
     pub(super) audit_retention_seconds: Option<u64>,
     settings: NamedSettings,
 }
 
 impl PolicyChange {
-    /// Reads the body of a change: the settings themselves, or a [`PolicyDocument`].
+    /// Parses a request body that is either a [`PolicyRequest`] or a [`PolicyDocument`].
     ///
     /// # Errors
-    /// Names the member that is unknown or invalid.
+    /// Fails if a field is unknown or invalid.
     pub(super) fn read(body: JsonObject) -> Result<Self, Problem> {
         if !body.has("policy") {
             return Self::from_request(body.read()?);
@@ -224,10 +218,10 @@ impl PolicyChange {
         })
     }
 
-    /// The policy after the change.
+    /// Returns a copy of `current` with the change applied.
     ///
     /// # Errors
-    /// Names the rules that the new policy would break, and what they allow.
+    /// Fails with a list of violations if the resulting policy is invalid.
     pub(super) fn applied_to(
         &self,
         present: &Policy,

@@ -34,8 +34,7 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "curfew_api::admin::policy";
 
-/// How often a change is tried while other changes are applied first. So up to this number of
-/// simultaneous changes, all succeed.
+/// Maximum attempts at a conflicting update. Up to this many concurrent updates all succeed.
 const TRIES_MAX: usize = 64;
 
 /// `GET /admin/v1/policy`
@@ -63,11 +62,11 @@ pub(crate) async fn settings(_: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(SettingList::all()))
 }
 
-/// `PATCH /admin/v1/policy`, and `PUT` as an alias: settings that are left out stay as they are.
+/// `PATCH /admin/v1/policy` (or `PUT`). Omitted settings are left unchanged.
 pub(crate) struct ChangePolicy {
     change: PolicyChange,
     expected: Expected,
-    /// What this request has changed; `None` when its response is replayed.
+    /// The settings that this request changed. `None` for a replayed response.
     changed: Option<Vec<SettingChanged>>,
 }
 
@@ -123,10 +122,10 @@ impl WriteRequest for ChangePolicy {
                 .propose(seen.command(&wanted, next), None)
                 .await?;
             match &done.outcome {
-                // The keyring has changed since the next key was made. Make another one.
+                // The keyring changed after the next key was generated. Retry with a new key.
                 Outcome::Refused(Refusal::KeyringChanged(_)) => {}
-                // Another change was applied first. A caller that named no version wants this
-                // change on top of it.
+                // A concurrent update was applied first. The caller didn't require a version, so
+                // retry.
                 Outcome::Refused(Refusal::PolicyChanged(_)) if !self.expected.is_given() => {}
                 _ => {
                     let written = AppliedWrite::from_done(done)?;
@@ -154,7 +153,7 @@ impl WriteRequest for ChangePolicy {
     }
 }
 
-/// The policy as this node has it.
+/// The policy record together with the settings that are stored separately.
 pub(crate) struct CurrentPolicy {
     in_force: Arc<PolicyInForce>,
     issuer: String,
@@ -193,8 +192,7 @@ impl CurrentPolicy {
         )
     }
 
-    /// The settings after the change, if the caller expects the current version and no rule is
-    /// broken.
+    /// Checks the expected version and returns a validated copy with `change` applied.
     fn wanted(
         &self,
         shared: &ApiContext,
@@ -255,8 +253,8 @@ impl CurrentPolicy {
         changes
     }
 
-    /// The command that applies the change. A change to a single record uses a dedicated command,
-    /// because members that run an earlier release cannot read `SetSettings`.
+    /// Builds the command for an update. A change to a single record uses a dedicated command,
+    /// because older releases cannot read `SetSettings`.
     fn command(&self, wanted: &Self, next: Option<SigningKeyRecord>) -> Command {
         let expected_version = self.in_force.version;
         let policy = SetPolicy {
@@ -298,7 +296,6 @@ impl CurrentPolicy {
         }
     }
 
-    /// The response to a dry run.
     fn rehearsed(&self, call: &Call, changes: Vec<SettingChanged>) -> HandlerResult {
         let position = position::at(&call.shared, self.applied)?.to_string();
         Ok(answer(
@@ -308,7 +305,6 @@ impl CurrentPolicy {
     }
 }
 
-/// A new next key if the algorithm changes.
 async fn next_key(
     shared: &ApiContext,
     present: &Policy,

@@ -20,18 +20,18 @@ static NAMES: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Settings with their values. Settings that the source does not name are missing.
+/// The policy settings that a request or configuration file explicitly specifies.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NamedSettings {
-    /// The named set of lifetimes.
+    /// A predefined set of session lifetimes.
     pub preset: Option<Preset>,
-    /// The numbers, in the unit of each setting. `None`: the setting is to be absent.
+    /// Numeric settings, each in its own unit. `None` clears a setting.
     numbers: BTreeMap<&'static str, Option<u64>>,
     /// Whether an expired JWT can be exchanged.
     pub refresh_by_expired_jwt: Option<Exchange>,
-    /// Whether a new factor changes the token.
+    /// Whether adding a factor rotates the session token.
     pub rotate_on_reauthentication: Option<bool>,
-    /// What happens at the limit of sessions per user.
+    /// What happens when a user reaches the session limit.
     pub sessions_per_user_mode: Option<LimitName>,
     /// The algorithm of new signing keys.
     pub jwt_alg: Option<AlgName>,
@@ -40,10 +40,10 @@ pub struct NamedSettings {
 }
 
 impl NamedSettings {
-    /// Reads the value of the setting `name`, which a deserializer has just returned as a key.
+    /// Deserializes the next value in `map` as the setting `name`.
     ///
     /// # Errors
-    /// If there is no such setting, or if its value has another type.
+    /// Fails if the setting is unknown or its value has the wrong type.
     pub fn read<'de, A: MapAccess<'de>>(
         &mut self,
         name: &str,
@@ -72,21 +72,20 @@ impl NamedSettings {
         Ok(())
     }
 
-    /// The value of a number, if it is named.
+    /// Returns the value of a numeric setting, if it was specified.
     #[must_use]
     pub fn number(&self, name: &str) -> Option<Option<u64>> {
         self.numbers.get(name).copied()
     }
 
-    /// Names a number. Does nothing if there is no such setting.
+    /// Sets a numeric setting. Unknown names are ignored.
     pub fn set_number(&mut self, name: &str, value: Option<u64>) {
         if let Some((name, _)) = number(name) {
             self.numbers.insert(name, value);
         }
     }
 
-    /// A policy with these settings. The others stay as they are in `present`, or come from the
-    /// preset.
+    /// Returns a copy of `current` with the preset and then the individual overrides applied.
     #[must_use]
     pub fn applied_to(&self, present: &Policy) -> Policy {
         let mut policy = self.preset.map_or_else(
@@ -116,7 +115,7 @@ impl NamedSettings {
         }
     }
 
-    /// A lifetime that is specified along with the preset raises the preset's maximum if necessary.
+    /// Applies the preset's lifetimes, raising its maximums to fit any explicit lifetimes.
     fn with_lifetimes_of(&self, preset: Preset, present: &Policy) -> Policy {
         let ms = |name| {
             self.number(name)
@@ -141,11 +140,11 @@ fn number(name: &str) -> Option<(&'static str, &'static NumberSetting)> {
     Some((setting.name, setting.number.as_ref()?))
 }
 
-/// All settings of a policy.
+/// Serializes a policy as a map of its settings.
 pub(super) struct ShownSettings<'a>(pub(super) &'a Policy);
 
 impl ShownSettings<'_> {
-    /// Writes the settings as the fields of an object, in table order.
+    /// Writes the settings to `map` in the order of [`SETTINGS`].
     pub(super) fn write_to<M: SerializeMap>(&self, members: &mut M) -> Result<(), M::Error> {
         let policy = self.0;
         let limit_mode = |limit: SessionLimit| LimitName::from(limit.mode);
@@ -203,7 +202,7 @@ pub struct SettingShape {
 }
 
 impl SettingList {
-    /// All settings, in the order in which the policy shows them.
+    /// Returns all settings in display order.
     pub(super) fn all() -> Self {
         let shape = |setting: &'static curfew_model::domain::Setting| {
             let number = setting.number.as_ref();
@@ -233,7 +232,7 @@ struct AcrRequest {
     aal3: Vec<Vec<String>>,
 }
 
-/// The schemas of all settings, by name.
+/// Returns the schema of each setting, keyed by name.
 pub(super) fn schemas(generator: &mut SchemaGenerator) -> Map<String, Value> {
     let schema = |setting: &curfew_model::domain::Setting| {
         let mut schema = match (&setting.number, setting.name) {

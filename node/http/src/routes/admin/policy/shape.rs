@@ -1,5 +1,4 @@
-//! The API representation of the policy, which uses the names from `[policy]` in the reference
-//! configuration.
+//! The API representation of the policy. Field names match the `[policy]` configuration section.
 
 use super::change::besides;
 use super::settings::{ShownSettings, schemas};
@@ -53,7 +52,6 @@ impl<'a> PolicyAnswer<PolicyShape<'a>> {
         }
     }
 
-    /// Adds the settings that have changed, or would change.
     pub(super) fn with_changes(self, changed: Option<Vec<SettingChanged>>, dry_run: bool) -> Self {
         Self {
             changed,
@@ -81,7 +79,7 @@ impl SettingChanged {
     }
 }
 
-/// The settings in which two policies differ.
+/// Returns the settings that differ between two policies.
 pub(super) fn changed(from: &Policy, to: &Policy) -> Vec<SettingChanged> {
     let (Value::Object(from), Value::Object(mut to)) =
         (json!(ShownSettings(from)), json!(ShownSettings(to)))
@@ -117,7 +115,6 @@ impl LingeringShape {
     }
 }
 
-/// How much the audit log keeps.
 #[derive(Clone, Copy)]
 pub(super) struct AuditLimits {
     pub(super) entries_max: u64,

@@ -1,4 +1,4 @@
-//! Named values of policy settings. The configuration file and the API share these types.
+//! Enum-valued policy settings, shared by the configuration file and the API.
 
 use curfew_model::domain::{Alg, JwtTyp, LimitMode, RefreshByExpiredJwt};
 use schemars::JsonSchema;
@@ -7,7 +7,7 @@ use serde::de::{Error, IntoDeserializer, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 
-/// Defines an enum that names the values of a type of `domain`.
+/// Defines a string-serialized enum with conversions to and from a domain enum.
 macro_rules! names {
     ($(#[$meta:meta])* $names:ident for $type:ty { $( $(#[$of_name:meta])* $name:ident = $text:literal is $value:path; )+ }) => {
         $(#[$meta])*

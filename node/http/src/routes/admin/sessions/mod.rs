@@ -23,7 +23,7 @@ use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// How many sessions of a user are read while the lock of the state is held once.
+/// Number of sessions to read before releasing the state lock.
 const SLICE: usize = 256;
 
 /// `GET /admin/v1/sessions/{session_id}`
@@ -66,13 +66,12 @@ pub(crate) struct DevicePage<'a> {
     ended_sessions: u64,
 }
 
-/// Whose sessions to list.
 enum SessionsOwner {
     User(String),
     Address(IpAddr),
 }
 
-/// The sessions of a page, and one more if there is a next page.
+/// Collects a page of sessions, plus one extra to detect whether another page follows.
 struct Listing {
     wants_active: bool,
     limit: usize,
@@ -174,7 +173,6 @@ impl Listing {
         self.found.len() > self.limit
     }
 
-    /// Adds a session if it belongs on the page.
     fn offer(&mut self, state: &State, session: Arc<Session>) {
         let is_active = || state.session_status(&session, self.now) == SessionStatus::Active;
         if !self.is_full() && session.rev < self.below && is_active() == self.wants_active {

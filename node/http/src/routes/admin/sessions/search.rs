@@ -18,7 +18,7 @@ use std::ops::ControlFlow;
 
 const LIMIT_DEFAULT: usize = 10;
 const LIMIT_MAX: usize = 100;
-/// The most sessions of one address that are counted.
+/// Maximum number of sessions to count for one IP address.
 pub(crate) const ADDRESS_COUNTED_MAX: u64 = 100_000;
 
 /// What to search for.
@@ -95,7 +95,7 @@ pub(crate) async fn search(mut call: Call) -> HandlerResult {
     Ok(HttpResponse::Ok().json(result.await?))
 }
 
-/// Where a user id has the text, the best place first.
+/// Where the search text occurs in a user ID, ordered from best to worst match.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SearchPlace {
     Beginning,
@@ -107,7 +107,7 @@ fn place_in(id: &str, wanted: &str) -> Option<SearchPlace> {
     if id.starts_with(wanted) {
         return Some(SearchPlace::Beginning);
     }
-    // Most ids lack the text, and `contains` finds that out faster than `match_indices`.
+    // Most IDs don't match, and `contains` rules them out faster than `match_indices`.
     if !id.contains(wanted) {
         return None;
     }
@@ -119,13 +119,13 @@ fn place_in(id: &str, wanted: &str) -> Option<SearchPlace> {
     })
 }
 
-/// Returns the first user IDs that contain `text`, ignoring case. An exact match comes first. The
-/// rest are ordered by [`SearchPlace`] and then by their lowercase form.
+/// Returns up to `limit` user IDs that contain `text`, ignoring case. An exact match comes first.
+/// The rest are ordered by [`MatchRank`] and then alphabetically.
 fn first_user_ids(scan: &SessionScan, text: &str, most: usize) -> Vec<String> {
     let (mut wanted, mut lower) = (String::new(), String::new());
     write_lower_case(text, &mut wanted);
     let with_consoles = wanted.starts_with("console");
-    // The place, the lower case of an id, whether the id differs from the text, and the id.
+    // Sorted by (rank, lowercase ID, is inexact, ID).
     let mut first = BTreeSet::<(SearchPlace, String, bool, String)>::new();
     let mut last: Option<(SearchPlace, String)> = None;
     scan.all(|_, stored| {
@@ -149,8 +149,8 @@ fn first_user_ids(scan: &SessionScan, text: &str, most: usize) -> Vec<String> {
     first.into_iter().map(|(.., id)| id).collect()
 }
 
-/// Overwrites `lower` with the lowercase form of `text`. Both forms of the Greek sigma are
-/// normalized to one, because the end of the search text is not necessarily the end of a word.
+/// Overwrites `lowercase` with the lowercase form of `text`. The Greek final sigma becomes a
+/// regular sigma, because the search text may end mid-word.
 fn write_lower_case(text: &str, lower: &mut String) {
     lower.clear();
     if text.is_ascii() {
@@ -162,7 +162,7 @@ fn write_lower_case(text: &str, lower: &mut String) {
     }
 }
 
-/// `None` if the last record of the user was deleted during the scan.
+/// Returns `None` if the user's last session was deleted during the scan.
 fn count_user(scan: &SessionScan, user_id: String, now: Timestamp) -> Option<UserMatch> {
     let counts = scan.view.read().count_sessions_of_user(&user_id, now);
     (counts.active + counts.ended > 0).then_some(UserMatch {
@@ -173,7 +173,7 @@ fn count_user(scan: &SessionScan, user_id: String, now: Timestamp) -> Option<Use
     })
 }
 
-/// `None` if no session has the address.
+/// Returns `None` if there are no sessions from the address.
 fn count_address(scan: &SessionScan, address: IpAddr, now: Timestamp) -> Option<AddressMatch> {
     let mut counts = SessionCounts::default();
     scan.at_address(address, |state, session| {
